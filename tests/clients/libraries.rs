@@ -110,6 +110,9 @@ const RECIPES: [Recipe; 9] = [
     },
 ];
 
+/// Makes the certificate usable for Jedis, as the documentation says.
+const IMPORT: &str = "rm -f valkey.p12; keytool -importcert -noprompt -alias valkey -file valkey-ca.pem -keystore valkey.p12 -storepass changeit";
+
 impl Library {
     /// Returns the command that runs the program.
     pub fn command(&self) -> Command {
@@ -121,14 +124,18 @@ impl Library {
 }
 
 /// Installs the libraries, which are kept for the next run, and writes and compiles the programs.
-pub fn prepare(java: bool) -> Vec<Library> {
+///
+/// With the certificate of an `authority`, these are the programs with the documented changes for TLS.
+pub fn prepare(java: bool, authority: Option<&str>) -> Vec<Library> {
     let page = fs::read_to_string(repository().join("docs/how-to/client-libraries.md")).unwrap();
     let wanted = RECIPES.iter().filter(|it| (it.install == JAVA) == java);
-    wanted.map(|recipe| recipe.prepare(&page)).collect()
+    wanted
+        .map(|recipe| recipe.prepare(&page, authority))
+        .collect()
 }
 
 impl Recipe {
-    fn prepare(&self, page: &str) -> Library {
+    fn prepare(&self, page: &str, authority: Option<&str>) -> Library {
         let place = shared().join("clients").join(self.name);
         fs::create_dir_all(&place).unwrap();
         if self.install == JAVA {
@@ -140,7 +147,15 @@ impl Recipe {
             fs::write(&mark, self.install).unwrap();
         }
         let (section, words) = self.instead_of.unwrap_or((self.name, &[]));
-        let mut code = program(page, section).to_owned();
+        let [program, changes] = blocks(page, section);
+        let mut code = program.to_owned();
+        if let Some(authority) = authority {
+            code = changed(program, changes);
+            fs::write(place.join("valkey-ca.pem"), authority).unwrap();
+            if self.name == "jedis" {
+                sh(&place, IMPORT);
+            }
+        }
         for (old, new) in words {
             assert!(code.contains(old), "{section}: no {old} to replace");
             code = code.replace(old, new);
@@ -155,8 +170,8 @@ impl Recipe {
     }
 }
 
-/// Returns the program in the section that ends with the name of the library.
-fn program<'a>(page: &'a str, name: &str) -> &'a str {
+/// Returns the program in the section that ends with the name of the library, and its changes for TLS.
+fn blocks<'a>(page: &'a str, name: &str) -> [&'a str; 2] {
     let mut sections = page.split("\n## ");
     let is_about = |section: &&str| {
         let title = section.lines().next().unwrap_or_default();
@@ -164,11 +179,35 @@ fn program<'a>(page: &'a str, name: &str) -> &'a str {
     };
     let section = sections.find(is_about);
     let section = section.unwrap_or_else(|| panic!("no section is about {name}"));
-    let code = section
-        .split("```")
-        .nth(1)
-        .expect("the section has a program");
-    code.split_once('\n').expect("the program has lines").1
+    let mut blocks = section.split("```").skip(1).step_by(2);
+    [(); 2].map(|()| {
+        let block = blocks.next().expect("a program and its changes");
+        block.split_once('\n').expect("the block has lines").1
+    })
+}
+
+/// Applies changes as people would: `-` removes a line, `+` adds one, and others say where.
+fn changed(program: &str, changes: &str) -> String {
+    let mut old = program.lines();
+    let mut new = Vec::new();
+    for change in changes.lines() {
+        let (kind, line) = change.split_at_checked(1).unwrap_or((" ", ""));
+        if kind != "+" {
+            loop {
+                let next = old.next();
+                let next = next.unwrap_or_else(|| panic!("the program has no line {line:?}"));
+                if next == line {
+                    break;
+                }
+                new.push(next);
+            }
+        }
+        if kind != "-" {
+            new.push(line);
+        }
+    }
+    new.extend(old);
+    new.join("\n") + "\n"
 }
 
 fn pom(name: &str) -> String {

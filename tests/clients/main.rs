@@ -154,16 +154,17 @@ fn all_write(model: &Model, running: &[Running]) {
 
 #[test]
 fn the_documented_programs_go_on_after_a_switchover_and_a_failover() {
-    go_on(&libraries::prepare(false));
+    go_on(false);
 }
 
 #[test]
 #[ignore = "needs a Maven repository: run `scripts/test --all`"]
 fn the_documented_programs_in_java_go_on_after_a_switchover_and_a_failover() {
-    go_on(&libraries::prepare(true));
+    go_on(true);
 }
 
-fn go_on(libraries: &[Library]) {
+fn go_on(java: bool) {
+    let libraries = &libraries::prepare(java, None);
     let model = Model::deployed(3);
     let password = declare_user(&model);
     let hosts: Vec<String> = model
@@ -206,7 +207,8 @@ fn go_on(libraries: &[Library]) {
     }
     all_write(&model, &running);
     let begun = Instant::now();
-    signal(model.sentinel_process(first.address), Signal::STOP);
+    let sentinel = model.sentinel_process(first.address);
+    signal(sentinel, Signal::STOP);
     signal(model.server_process(first.address), Signal::STOP);
     all_write(&model, &running);
     println!(
@@ -224,5 +226,40 @@ fn go_on(libraries: &[Library]) {
     }
     drop(running);
     // Programs also start while the first host does not answer.
-    start(&model, libraries, &environment);
+    drop(start(&model, libraries, &environment));
+    // The watcher ends a frozen server that was replaced, and the charm starts it again.
+    signal(sentinel, Signal::CONT);
+    model.settled(3, A_UNIT * 2);
+    with_tls(&model, java, &environment);
+}
+
+/// The same programs with their documented changes for TLS go on after a switchover and a crash.
+fn with_tls(model: &Model, java: bool, environment: &BTreeMap<&str, String>) {
+    model.configure(&[("tls", "true"), ("peer-tls", "true")]);
+    model.wait_until("the Sentinels name the ports for TLS", A_UNIT * 2, || {
+        for unit in model.units() {
+            let mut sentinel = model.sentinel(unit.address).map_err(|it| it.to_string())?;
+            let primary = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "primary"]);
+            let primary = primary.map_err(|it| it.to_string())?;
+            let port = primary.list().get(1).and_then(Reply::text);
+            if port.as_deref() != Some("6380") {
+                return Err(format!("{}: {port:?}", unit.name));
+            }
+        }
+        Ok(())
+    });
+    model.settled(3, A_UNIT * 2);
+    let authority = model.juju(&["run", "valkey/leader", "get-ca-certificate"]);
+    let libraries = libraries::prepare(java, Some(&authority));
+    let running = start(model, &libraries, environment);
+    model.switch_over(None);
+    all_write(model, &running);
+    let primary = model.settled(3, A_UNIT).primary;
+    let mut wire = model.server(primary.address).unwrap();
+    for program in &running {
+        let lost = program.lost(&mut wire, Instant::now());
+        assert_eq!(lost, 0, "{} with TLS", program.library.name);
+    }
+    kill(model.server_process(primary.address));
+    all_write(model, &running);
 }
