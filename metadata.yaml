@@ -22,6 +22,9 @@ provides:
     interface: redis
 
 requires:
+  certificate-transfer:
+    interface: certificate_transfer
+    optional: true
   client-certificates:
     interface: tls-certificates
     limit: 1

@@ -76,18 +76,38 @@ impl Authority {
         hosts: &BTreeSet<String>,
         now: Timestamp,
     ) -> anyhow::Result<String> {
+        let mut wanted = parameters(name, now, CERTIFICATE_DAYS)?;
+        let hosts: Vec<String> = hosts.iter().cloned().collect();
+        wanted.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
+        self.sign(wanted, ExtendedKeyUsagePurpose::ServerAuth)
+    }
+
+    /// Issues a certificate for a client, in the same form as [`Authority::issue`].
+    ///
+    /// It lasts as long as the authority: it grants nothing without a password, and each renewal restarts Sentinel.
+    ///
+    /// # Errors
+    ///
+    /// When the authority is damaged.
+    pub fn issue_to_client(&self, name: &str, now: Timestamp) -> anyhow::Result<String> {
+        let wanted = parameters(name, now, AUTHORITY_DAYS)?;
+        self.sign(wanted, ExtendedKeyUsagePurpose::ClientAuth)
+    }
+
+    fn sign(
+        &self,
+        mut wanted: CertificateParams,
+        usage: ExtendedKeyUsagePurpose,
+    ) -> anyhow::Result<String> {
         let authority_key =
             KeyPair::from_pem(&self.key).context("cannot read the authority's key")?;
         let authority = Issuer::from_ca_cert_pem(&self.certificate, authority_key)
             .context("cannot read the authority's certificate")?;
         let key = new_key()?;
-        let mut wanted = parameters(name, now, CERTIFICATE_DAYS)?;
-        let hosts: Vec<String> = hosts.iter().cloned().collect();
-        wanted.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
         wanted.is_ca = IsCa::ExplicitNoCa;
         wanted.use_authority_key_identifier_extension = true;
         wanted.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        wanted.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        wanted.extended_key_usages = vec![usage];
         let certificate = wanted.signed_by(&key, &authority)?;
         Ok(key.serialize_pem() + &certificate.pem() + &self.certificate)
     }
@@ -141,6 +161,19 @@ pub fn private_key_in(text: &str) -> Option<String> {
         .find(|block| block.tag().ends_with("PRIVATE KEY"))?;
     let key = pem::encode_config(key, EncodeConfig::new().set_line_ending(LineEnding::LF));
     ChosenKey::read(&key).is_ok().then_some(key)
+}
+
+/// Returns the certificates in a text in PEM format, each in the same notation. Everything else is left out.
+#[must_use]
+pub fn certificates_in(text: &str) -> Vec<String> {
+    let blocks = pem::parse_many(text).unwrap_or_default();
+    let notation = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    blocks
+        .into_iter()
+        .map(|block| pem::Pem::new("CERTIFICATE", block.into_contents()))
+        .map(|block| pem::encode_config(&block, notation))
+        .filter(|text| Link::read(text).is_some())
+        .collect()
 }
 
 /// A key that may come from a person, in any of the common formats.

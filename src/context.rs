@@ -178,6 +178,13 @@ pub struct WatchFile {
 }
 
 impl JujuState {
+    /// Returns `false` if nothing is related to an endpoint, so that a hook need not ask Juju.
+    #[must_use]
+    pub fn may_be_related(&self, endpoint: &str) -> bool {
+        let related = self.related.as_ref();
+        related.is_none_or(|all| all.get(endpoint).is_some_and(|others| !others.is_empty()))
+    }
+
     /// Returns whether this unit has certainly been the leader since the databags were read.
     ///
     /// On commit, Juju only checks that the writer is the leader at that moment. A decision based on an outdated

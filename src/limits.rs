@@ -313,3 +313,7 @@ pub const DECLARED_NAME_MAX: usize = 64;
 /// Maximum number of users that option `users` declares. All of them are in one value of the peer databag, and each
 /// needs at most 500 bytes there.
 pub const DECLARED_USERS_MAX: usize = 80;
+
+/// Maximum number of authorities by which a server checks its clients. It reads them all while its clients wait, and the
+/// bundle of all public authorities has about 150.
+pub const CLIENT_AUTHORITIES_MAX: usize = 256;

@@ -85,6 +85,7 @@ pub async fn connect_only_to(
 pub fn settings(ctx: &Context, layout: &Layout) -> Option<PeerTls> {
     wanted(ctx).map(|on| PeerTls {
         authorities: layout.trusted_authorities(),
+        client_file: layout.client_certificate(),
         on,
     })
 }
@@ -95,7 +96,7 @@ pub async fn of_sentinel(ctx: &Context, workload: &Workload) -> (Option<Sentinel
     let layout = workload.layout();
     // A Valkey that was built without TLS would not start.
     let can = ctx.juju.mine.tls || ctx.juju.mine.trusts.is_some();
-    let Some(peers) = settings(ctx, layout).filter(|_| can) else {
+    let Some(mut peers) = settings(ctx, layout).filter(|_| can) else {
         return (None, String::new());
     };
     let file = layout.server_certificate();
@@ -104,7 +105,12 @@ pub async fn of_sentinel(ctx: &Context, workload: &Workload) -> (Option<Sentinel
     if Certificate::read(&certificate).is_none() || authorities.is_empty() {
         return (None, String::new());
     }
-    let digest = digest(&[&certificate, &authorities, &peers.on.to_string()]);
+    let client = text(workload, &peers.client_file).await;
+    if Certificate::read(&client).is_none() {
+        // Sentinel would not start. Until a hook has written the file, it shows the server's certificate.
+        peers.client_file.clone_from(&file);
+    }
+    let digest = digest(&[&certificate, &authorities, &client, &peers.on.to_string()]);
     (Some(SentinelTls { file, peers }), digest)
 }
 

@@ -554,6 +554,8 @@ pub async fn delete_passwords(ctx: &Context) -> anyhow::Result<()> {
         layout.server_certificate(),
         layout.certificate_request(),
         layout.trusted_authorities(),
+        layout.client_authorities(),
+        layout.client_certificate(),
     ] {
         workload.remove(&path).await?;
     }

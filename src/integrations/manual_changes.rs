@@ -17,7 +17,7 @@ use crate::{apply, clients::server_client, context::Context, observe::within_lim
 use planner::{Observation, peer_data::UnitState};
 use valkey::{
     ServerClient,
-    configuration::{added_users, is_client_user, is_declared, tls_settings, user_in},
+    configuration::{PeerTls, added_users, is_client_user, is_declared, tls_settings, user_in},
 };
 use workload::{Backend as _, Workload};
 
@@ -275,7 +275,12 @@ async fn changed_settings(ctx: &Context) -> anyhow::Result<Vec<String>> {
     let run_id = server.info().await?.run_id;
     let managed = settings::wanted(ctx).await.runtime;
     let path = Path::new("");
-    let of_tls = tls_settings(path, Some(path), 0);
+    let peers = PeerTls {
+        authorities: path.into(),
+        client_file: path.into(),
+        on: true,
+    };
+    let of_tls = tls_settings(path, Some(&peers), None, 0);
     let is_operational = |name: &str| {
         of_tls.iter().any(|(it, _)| *it == name)
             || OPERATIONAL.iter().any(|part| name.contains(part))

@@ -5,12 +5,16 @@
 //! one from there as soon as there is one. Related applications change to TLS once all servers that answer accept it,
 //! and the servers stop to accept it only after the applications have changed back.
 //!
-//! Between the units, [`members`] switches TLS on and off.
+//! Between the units, [`members`] switches TLS on and off. [`transfer`] brings the authorities of clients' certificates.
 
 mod issuer;
 pub mod members;
+mod transfer;
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Context as _;
 use tracing::{info, warn};
@@ -301,7 +305,7 @@ pub async fn files_for_start(ctx: &mut Context) -> Option<(PathBuf, Option<PeerT
         }
         let peers = peer_tls::settings(ctx, workload.layout());
         if peers.is_some() {
-            members::keep_authorities(ctx, &workload).await?;
+            members::keep_files(ctx, &workload).await?;
             ctx.juju.mine.trusts = members::trust(ctx);
         }
         anyhow::Ok(peers)
@@ -322,8 +326,12 @@ async fn serve(ctx: &mut Context, issuer: Option<Issuer>, trusted: bool) -> anyh
     let path = workload.layout().server_certificate();
     let client = server_client(&ctx.juju.address, apply::credentials(ctx)?).await?;
     let peers = peer_tls::settings(ctx, workload.layout());
-    let authorities = peers.as_ref().map(|peers| peers.authorities.as_path());
-    let settings = tls_settings(&path, authorities, SERVER_TLS_PORT);
+    let changed = peers.is_some() && members::keep_files(ctx, &workload).await?;
+    let clients = transfer::keep(ctx, &workload).await?;
+    let retrusts = changed || clients.as_ref().is_some_and(|file| file.changed);
+    let clients = clients.as_ref().map(|file| file.path.as_path());
+    let settings_with = |file: &Path| tls_settings(file, peers.as_ref(), clients, SERVER_TLS_PORT);
+    let settings = settings_with(&path);
     let names: Vec<&str> = settings.iter().map(|(name, _)| *name).collect();
     let current = client.config_get(&names).await?;
     if current.is_empty() {
@@ -331,13 +339,12 @@ async fn serve(ctx: &mut Context, issuer: Option<Issuer>, trusted: bool) -> anyh
         ctx.juju.mine.trusts = None;
         anyhow::bail!("the installed Valkey was built without it");
     }
-    let retrusts = peers.is_some() && members::keep_authorities(ctx, &workload).await?;
     if let Some(text) = renewed(ctx, issuer, trusted).await? {
         // The server reads another file first. So its setting names the usual one only if it has read what is in there,
         // and a certificate that it refuses does not prevent its next start.
         let trial = path.with_extension("new");
         workload.write(&trial, text.as_bytes(), PRIVATE).await?;
-        let tried = set(&client, &tls_settings(&trial, authorities, SERVER_TLS_PORT)).await;
+        let tried = set(&client, &settings_with(&trial)).await;
         if tried.is_ok() {
             workload.write(&path, text.as_bytes(), PRIVATE).await?;
             set(&client, &settings).await?;

@@ -16,8 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
-use serde_json::Value;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+use serde_json::{Value, json};
 use testkit::{
     drills::IN_FLIGHT,
     hooks::{agent, exec, hook, leader, says, server_processes},
@@ -31,7 +31,7 @@ use testkit::{
 };
 use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
-    pki_types::{CertificateDer, ServerName, pem::PemObject as _},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
 };
 
 use crate::secrets;
@@ -59,23 +59,31 @@ fn handshake(
     authority: &str,
     address: IpAddr,
 ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
-    handshake_with(authority, address, address.into())
+    handshake_with(authority, address, address.into(), None)
 }
 
-/// Connects like a client that knows the server by `name`.
+/// Connects like a client that knows the server by `name`, and shows the key and certificate `own` if it is asked for one.
 fn handshake_with(
     authority: &str,
     address: IpAddr,
     name: ServerName<'static>,
+    own: Option<&str>,
 ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authority.as_bytes()) {
         let certificate = certificate.map_err(io::Error::other)?;
         roots.add(certificate).map_err(io::Error::other)?;
     }
-    let settings = ClientConfig::builder()
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    let settings = ClientConfig::builder().with_root_certificates(roots);
+    let settings = match own.map(str::as_bytes) {
+        Some(own) => {
+            let certificate = CertificateDer::from_pem_slice(own).expect("a certificate");
+            let key = PrivateKeyDer::from_pem_slice(own).expect("a key");
+            let settings = settings.with_client_auth_cert(vec![certificate], key);
+            settings.map_err(io::Error::other)?
+        }
+        None => settings.with_no_client_auth(),
+    };
     let mut session = ClientConnection::new(Arc::new(settings), name).map_err(io::Error::other)?;
     let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, TLS_PORT), ANSWER)?;
     stream.set_read_timeout(Some(ANSWER))?;
@@ -434,8 +442,9 @@ fn units_change_to_tls_among_themselves_and_back_under_writes() {
 }
 
 /// Libraries of the charm that issues certificates.
-const LIBRARIES: [&str; 2] = [
+const LIBRARIES: [&str; 3] = [
     "ops==3.9.0",
+    "charmlibs-interfaces-certificate-transfer==1.1.0",
     "charmlibs-interfaces-tls-certificates==1.12.0",
 ];
 
@@ -494,7 +503,7 @@ fn wait_for_name(model: &Model, name: &str) {
             let number = unit.name.rsplit('/').next().expect("a number");
             let name = name.replace("{unit}", number);
             let name = ServerName::try_from(name).expect("a name");
-            handshake_with(&trusted, unit.address, name)
+            handshake_with(&trusted, unit.address, name, None)
                 .map_err(|error| format!("{}: {error}", unit.name))?;
         }
         Ok(())
@@ -732,6 +741,79 @@ fn people_choose_the_private_key_and_a_wrong_one_changes_nothing() {
     wait_for(&curve, false);
 }
 
+/// Returns the certificate of a new authority, and the key and certificate of a client from it.
+fn authority_with_client(name: &str) -> (String, String) {
+    let [key, client_key] = [(); 2].map(|()| KeyPair::generate().unwrap());
+    let mut authority = CertificateParams::default();
+    authority.distinguished_name.push(DnType::CommonName, name);
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let certificate = authority.self_signed(&key).unwrap().pem();
+    let client = CertificateParams::default().signed_by(&client_key, &Issuer::new(authority, key));
+    (
+        certificate,
+        client_key.serialize_pem() + &client.unwrap().pem(),
+    )
+}
+
+/// Sends authorities in each format that providers use, and checks whose clients the servers accept.
+fn clients_are_checked_by_transferred_authorities(model: &Model, own: &str) {
+    let made = ["a", "b", "c"].map(authority_with_client);
+    let clients = made.clone().map(|(_, client)| client);
+    let [a, b, c] = made.map(|(authority, _)| authority);
+    let password = &model.passwords().server;
+    let accept = |what: &str, expected: [bool; 3]| {
+        model.wait_until(what, A_UNIT, || {
+            for unit in model.units() {
+                let log_in = |client| {
+                    let stream = handshake_with(own, unit.address, unit.address.into(), client)?;
+                    Wire::log_in(stream, "charmed-operator", password)
+                };
+                log_in(None).expect("a client needs no certificate");
+                let found = clients.each_ref().map(|it| log_in(Some(it)).is_ok());
+                if found != expected {
+                    return Err(format!("{unit:?} accepts {found:?}"));
+                }
+            }
+            Ok(())
+        });
+    };
+    let set = |arguments: &str| {
+        let command = format!("relation-set -r $(relation-ids send-ca-cert) {arguments}");
+        exec(model, "issuer/0", &command);
+    };
+    let relation = |command| [command, "issuer:send-ca-cert", "valkey"];
+    let processes = server_processes(model);
+    model.juju(&relation("integrate"));
+    model.wait_until("the charm asks for version 1", A_UNIT, || {
+        let ask = "relation-get --app -r \"$(relation-ids send-ca-cert)\" - valkey || true";
+        let asked = exec(model, "issuer/0", ask);
+        asked.contains("version").then_some(()).ok_or(asked)
+    });
+    set(&format!("ca='{a}'"));
+    accept("plain PEM counts", [true, false, false]);
+    set(&format!("ca='{}' chain='{}'", json!(b), json!([a])));
+    accept("JSON counts", [true, true, false]);
+    model.juju(&["config", "issuer", &format!("sends={c}")]);
+    accept("only the library's list counts", [false, false, true]);
+
+    // Replicas and Sentinels pass the check, although the servers' certificates are not for clients.
+    for unit in model.units() {
+        let mut server = model.server(unit.address).unwrap();
+        for kind in ["replica", "pubsub", "normal"] {
+            server.call(&["CLIENT", "KILL", "TYPE", kind]).unwrap();
+        }
+    }
+    model.settled(3, A_UNIT);
+
+    set("--app certificates=[]");
+    accept("an empty list ends the check", [true; 3]);
+    set(&format!("--app certificates='{}'", json!([b])));
+    accept("the check begins again", [false, true, false]);
+    model.juju(&relation("remove-relation"));
+    accept("the check ends with the relation", [true; 3]);
+    assert_eq!(server_processes(model), processes);
+}
+
 #[test]
 fn servers_get_their_certificates_from_a_related_application_while_it_answers() {
     let model = Model::new();
@@ -754,6 +836,7 @@ fn servers_get_their_certificates_from_a_related_application_while_it_answers() 
     };
     says("waiting for a certificate from issuer");
     all_serve(&model, &own, 3, true);
+    clients_are_checked_by_transferred_authorities(&model, &own);
 
     // An issuer that refuses addresses gets a request without them.
     model.juju(&["config", "issuer", "answers=true"]);

@@ -114,6 +114,18 @@ impl Layout {
         self.config().join("authorities.pem")
     }
 
+    /// Returns the file with the certificates of the authorities by which the server checks its clients.
+    #[must_use]
+    pub fn client_authorities(&self) -> PathBuf {
+        self.config().join("client-authorities.pem")
+    }
+
+    /// Returns the file with the key and the certificate that the server and Sentinel show to other units as clients.
+    #[must_use]
+    pub fn client_certificate(&self) -> PathBuf {
+        self.config().join("client.pem")
+    }
+
     /// Returns the record of the certificates with which Sentinel was started.
     #[must_use]
     pub fn sentinel_tls(&self) -> PathBuf {

@@ -134,8 +134,7 @@ fn list<T: DeserializeOwned>(bag: &Databag, key: &str) -> Vec<T> {
 ///
 /// When a hook tool fails.
 pub async fn find(ctx: &Context) -> anyhow::Result<Option<Issuer>> {
-    let related = ctx.juju.related.as_ref();
-    if related.is_some_and(|all| all.get(ENDPOINT).is_none_or(BTreeSet::is_empty)) {
+    if !ctx.juju.may_be_related(ENDPOINT) {
         return Ok(None);
     }
     let relations = ctx.tools.relation_ids(ENDPOINT).await?;

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use crate::{
     apply::{self, PRIVATE},
-    certificate::Certificate,
+    certificate::{Certificate, private_key_in},
     context::Context,
     limits::TRUSTED_AUTHORITIES_MAX,
     peer_tls,
@@ -21,9 +21,31 @@ use valkey::{
 };
 use workload::{Backend as _, Workload, machine};
 
+/// Writes the files with which the local server and Sentinel connect to the other members. Returns whether they have
+/// changed.
+pub(super) async fn keep_files(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
+    Ok(keep_authorities(ctx, workload).await? | keep_client_certificate(ctx, workload).await?)
+}
+
+/// Issues the certificate that this unit shows as a client, unless it has one from the current authority. Returns whether
+/// it did.
+async fn keep_client_certificate(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
+    let tls = ctx.juju.app_wanted.tls.as_ref();
+    let tls = tls.context("the leader has to create the certificate authority first")?;
+    let path = workload.layout().client_certificate();
+    let old = peer_tls::text(workload, &path).await;
+    if old.ends_with(&tls.authority) && private_key_in(&old).is_some() {
+        return Ok(false);
+    }
+    let authority = super::read_authority(ctx, &tls.secret.parse()?).await?;
+    let new = authority.issue_to_client(ctx.juju.me.as_str(), machine::now())?;
+    workload.write(&path, new.as_bytes(), PRIVATE).await?;
+    Ok(true)
+}
+
 /// Writes the certificates of the authorities that the other members' certificates can come from. Returns whether they
 /// have changed.
-pub(super) async fn keep_authorities(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
+async fn keep_authorities(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
     let path = workload.layout().trusted_authorities();
     let old = peer_tls::text(workload, &path).await;
     let current = peer_tls::trusted(ctx)

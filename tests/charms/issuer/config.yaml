@@ -15,3 +15,7 @@ options:
     type: int
     default: 90
     description: Validity of the certificates.
+  sends:
+    type: string
+    default: ""
+    description: Certificate of an authority to send through `send-ca-cert`.

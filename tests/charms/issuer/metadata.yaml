@@ -6,3 +6,5 @@ description: |
 provides:
   certificates:
     interface: tls-certificates
+  send-ca-cert:
+    interface: certificate_transfer

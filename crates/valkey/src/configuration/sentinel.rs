@@ -411,6 +411,7 @@ mod tests {
             file: "/etc/s.pem".into(),
             peers: PeerTls {
                 authorities,
+                client_file: "/etc/client.pem".into(),
                 on: true,
             },
         });

@@ -64,6 +64,9 @@ pub struct ServerSettings {
 pub struct PeerTls {
     /// Absolute path of the file with the certificates of the authorities that it trusts.
     pub authorities: PathBuf,
+    /// Absolute path of the file with the key and the certificate that it shows as a client. A server that checks its
+    /// clients would refuse the usual certificate if that is only for servers, as those of public authorities are.
+    pub client_file: PathBuf,
     /// Whether it does connect with TLS, or is only able to.
     pub on: bool,
 }
@@ -71,24 +74,32 @@ pub struct PeerTls {
 /// Returns the settings with which a server or Sentinel accepts connections with TLS on `port`, in addition to those
 /// without.
 ///
-/// `file` contains the key and the certificates. By the `authorities` it checks other members. A running server accepts
-/// these settings only together. It also reads the files again if their paths stay the same.
+/// `file` contains the key and the certificates. With `client_authorities`, it checks the certificates that clients show;
+/// that file also has to contain the authorities of the `peers`, because Valkey has one setting for both.
+///
+/// A running server accepts these settings only together. It also reads the files again if their paths stay the same.
 #[must_use]
 pub fn tls_settings(
     file: &Path,
-    authorities: Option<&Path>,
+    peers: Option<&PeerTls>,
+    client_authorities: Option<&Path>,
     port: u16,
 ) -> Vec<(&'static str, String)> {
-    let path = file.display().to_string();
+    let text = |path: &Path| path.display().to_string();
+    // Never `yes`: clients log in with passwords, and most have no certificate.
+    let checks = client_authorities.map_or("no", |_| "optional");
     let mut settings = vec![
-        ("tls-key-file", path.clone()),
-        ("tls-cert-file", path),
-        // Clients log in with passwords. The certificate of a public authority would not be accepted from a replica.
-        ("tls-auth-clients", "no".to_owned()),
+        ("tls-key-file", text(file)),
+        ("tls-cert-file", text(file)),
+        ("tls-auth-clients", checks.to_owned()),
         ("tls-port", port.to_string()),
     ];
-    let authorities = authorities.map(|it| ("tls-ca-cert-file", it.display().to_string()));
-    settings.extend(authorities);
+    let authorities = client_authorities.or(peers.map(|it| it.authorities.as_path()));
+    settings.extend(authorities.map(|it| ("tls-ca-cert-file", text(it))));
+    if let Some(peers) = peers {
+        settings.push(("tls-client-key-file", text(&peers.client_file)));
+        settings.push(("tls-client-cert-file", text(&peers.client_file)));
+    }
     settings
 }
 
@@ -99,7 +110,7 @@ pub(super) fn add_tls(
     peers: Option<&PeerTls>,
     port: u16,
 ) -> Result<(), InvalidSetting> {
-    for (name, value) in tls_settings(file, peers.map(|it| it.authorities.as_path()), port) {
+    for (name, value) in tls_settings(file, peers, None, port) {
         if name.ends_with("-file") {
             lines.add_path(name, Path::new(&value))?;
         } else {
@@ -399,6 +410,7 @@ mod tests {
         let authorities = "/etc/authorities.pem".into();
         settings.peer_tls = Some(PeerTls {
             authorities,
+            client_file: "/etc/client.pem".into(),
             on: true,
         });
         let text = settings.render().unwrap();

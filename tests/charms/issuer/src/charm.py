@@ -1,8 +1,9 @@
-"""An application that issues certificates, for the tests of the relation `client-certificates`."""
+"""An application that issues certificates, for the tests of `client-certificates` and `certificate-transfer`."""
 
 from datetime import timedelta
 
 import ops
+from charmlibs.interfaces.certificate_transfer import CertificateTransferProvides
 from charmlibs.interfaces.tls_certificates import (
     Certificate,
     CertificateError,
@@ -24,6 +25,13 @@ class Issuer(ops.CharmBase):
         framework.observe(self.on.start, self._sign)
         framework.observe(self.on.config_changed, self._sign)
         framework.observe(self.on["certificates"].relation_changed, self._sign)
+        self.transfer = CertificateTransferProvides(self, "send-ca-cert")
+        framework.observe(self.on.config_changed, self._send)
+        framework.observe(self.on["send-ca-cert"].relation_changed, self._send)
+
+    def _send(self, _: ops.EventBase):
+        if self.config["sends"]:
+            self.transfer.add_certificates({str(self.config["sends"])})
 
     def _authority(self):
         label = str(self.config["authority"])
