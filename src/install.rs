@@ -12,11 +12,7 @@ use std::{
 
 use tracing::{info, warn};
 
-use crate::{
-    context::{Context, WORKLOAD_VARIABLE},
-    limits::INSTALL_RETRY_PAUSE,
-    observe,
-};
+use crate::{context::Context, limits::INSTALL_RETRY_PAUSE, observe};
 use juju::{
     Environment, Event, HookTools,
     hook_tools::{Status, StatusKind},
@@ -42,7 +38,7 @@ pub async fn ensure(ctx: &Context, event: &Event) -> anyhow::Result<Option<Statu
     if let Some(Workload::Pebble(pebble)) = &ctx.workload {
         return Ok(container_problem(pebble).await);
     }
-    if !uses_systemd(&ctx.env) {
+    if !uses_systemd(&ctx.env, Some(&ctx.juju.address)) {
         return Ok(None);
     }
     let names = Names::of(ctx.juju.me.as_str());
@@ -111,8 +107,8 @@ async fn container_problem(pebble: &PebbleWorkload) -> Option<Status> {
 /// # Errors
 ///
 /// [`WorkloadError`] names what could not be removed. Everything else is removed.
-pub async fn undo(env: &Environment) -> Result<(), WorkloadError> {
-    if !uses_systemd(env) {
+pub async fn undo(env: &Environment, address: Option<&str>) -> Result<(), WorkloadError> {
+    if !uses_systemd(env, address) {
         return Ok(());
     }
     info!("Removing the unit's services and settings from this machine");
@@ -120,12 +116,8 @@ pub async fn undo(env: &Environment) -> Result<(), WorkloadError> {
 }
 
 /// Returns whether the charm runs its services on this machine directly, and therefore installs Valkey.
-fn uses_systemd(env: &Environment) -> bool {
-    observe::kind(
-        env.extra(WORKLOAD_VARIABLE),
-        PebbleWorkload::is_possible(),
-        systemd::SystemdWorkload::is_possible(),
-    ) == Ok(Kind::Systemd)
+fn uses_systemd(env: &Environment, address: Option<&str>) -> bool {
+    observe::kind(env, address) == Ok(Kind::Systemd)
 }
 
 /// Returns whether Valkey is installed.

@@ -80,8 +80,9 @@ async fn end_in_order(ctx: &mut Context) -> anyhow::Result<()> {
 ///
 /// When something that the charm installed cannot be removed.
 pub async fn remove(env: Environment, tools: HookTools) -> anyhow::Result<()> {
+    let address = observe::unit_address(&env, &tools).await.ok();
     Box::pin(end(env.clone(), tools)).await?;
-    let left = install::undo(&env).await;
+    let left = install::undo(&env, address.as_deref()).await;
     left.context("cannot remove everything that the charm installed on this machine")
 }
 

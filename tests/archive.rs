@@ -365,15 +365,7 @@ fn charmcraft_builds_the_same_files() {
 fn juju_deploys_the_machine_archive_and_refuses_the_kubernetes_one() {
     let archives = packed();
     let model = Model::new();
-    let arguments = |archive: &'static Path| {
-        [
-            "deploy",
-            archive.to_str().unwrap(),
-            APPLICATION,
-            "--env",
-            "VALKEY_OPERATOR_WORKLOAD=process",
-        ]
-    };
+    let arguments = |archive: &'static Path| ["deploy", archive.to_str().unwrap(), APPLICATION];
     let refused = model.try_juju(&arguments(&archives.kubernetes));
     assert!(!refused.status.success());
     assert!(

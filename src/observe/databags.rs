@@ -150,7 +150,7 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
 ///
 /// A pod gets a new address each time it is created, and the ingress address that Juju reports is shared by all units.
 #[allow(clippy::disallowed_methods, reason = "a file of the container's own")]
-async fn unit_address(env: &Environment, tools: &HookTools) -> anyhow::Result<String> {
+pub(crate) async fn unit_address(env: &Environment, tools: &HookTools) -> anyhow::Result<String> {
     if PebbleWorkload::is_possible() {
         let resolv_conf = tokio::fs::read_to_string(pod::RESOLV_CONF)
             .await

@@ -32,11 +32,7 @@ pub(super) async fn open(ctx: &mut Context) {
     let Some(location) = ctx.juju.location.clone() else {
         return;
     };
-    let kind = match kind(
-        ctx.env.extra(WORKLOAD_VARIABLE),
-        PebbleWorkload::is_possible(),
-        SystemdWorkload::is_possible(),
-    ) {
+    let kind = match kind(&ctx.env, Some(&ctx.juju.address)) {
         Ok(kind) => kind,
         Err(problem) => {
             ctx.juju.storage = Storage::Problem(problem);
@@ -69,26 +65,41 @@ async fn last_start(workload: &Workload, service: Service) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Chooses the workload backend: the configured one, otherwise Pebble in a pod, otherwise systemd if it runs the
-/// machine.
+/// Returns how the charm runs processes for the unit with this `address`, if that is known.
 ///
 /// # Errors
 ///
-/// When the backend is not available.
-pub(crate) fn kind(
+/// When a backend was chosen that is not available.
+pub(crate) fn kind(env: &Environment, address: Option<&str>) -> Result<Kind, String> {
+    choose_kind(
+        env.extra(WORKLOAD_VARIABLE),
+        PebbleWorkload::is_possible(),
+        SystemdWorkload::is_possible() && !address.is_some_and(is_loopback),
+    )
+}
+
+/// Juju never gives a unit a loopback address. Such a unit is a trial on somebody's own computer, where the charm must
+/// not create services and users or change the kernel's settings.
+fn is_loopback(address: &str) -> bool {
+    address.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+}
+
+/// Chooses the workload backend: the configured one, otherwise Pebble in a pod, systemd on a machine of the unit's own,
+/// and plain processes anywhere else.
+fn choose_kind(
     chosen: Option<&str>,
     pebble_possible: bool,
     systemd_possible: bool,
 ) -> Result<Kind, String> {
     match (chosen, pebble_possible, systemd_possible) {
-        (Some("process"), _, _) => Ok(Kind::Process),
+        (Some("process"), _, _) | (None, false, false) => Ok(Kind::Process),
         (Some("pebble") | None, true, _) => Ok(Kind::Pebble),
         (Some("pebble"), false, _) => Err(
             "there is no workload container: Pebble runs services on Kubernetes only".to_owned(),
         ),
         (Some("systemd"), _, true) | (None, false, true) => Ok(Kind::Systemd),
-        (Some("systemd"), _, false) | (None, false, false) => Err(format!(
-            "systemd does not run this machine, or the charm is not root; to run without systemd, deploy with {WORKLOAD_VARIABLE}=process"
+        (Some("systemd"), _, false) => Err(format!(
+            "systemd does not run this machine, or the charm may not use it: unset {WORKLOAD_VARIABLE}"
         )),
         (Some(other), _, _) => Err(format!(
             "{WORKLOAD_VARIABLE} is {other:?}; this version supports `systemd`, `pebble` and `process`"
@@ -303,7 +314,7 @@ mod tests {
     fn the_environment_chooses_the_workload_backend_unless_one_is_configured() {
         for (chosen, pod, machine, expected) in [
             (None, false, true, Ok(Kind::Systemd)),
-            (None, false, false, Err("systemd does not run")),
+            (None, false, false, Ok(Kind::Process)),
             (None, true, false, Ok(Kind::Pebble)),
             (None, true, true, Ok(Kind::Pebble)),
             (Some("process"), false, true, Ok(Kind::Process)),
@@ -315,7 +326,7 @@ mod tests {
             (Some("systemd"), true, false, Err("systemd does not run")),
             (Some("docker"), true, true, Err("this version supports")),
         ] {
-            match (kind(chosen, pod, machine), expected) {
+            match (choose_kind(chosen, pod, machine), expected) {
                 (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{chosen:?}"),
                 (Err(found), Err(expected)) => assert!(found.contains(expected), "{found}"),
                 (found, expected) => {

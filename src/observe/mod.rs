@@ -17,3 +17,4 @@ pub use self::{
     databags::{begin, refresh_departing},
     machine::{package_changes, warning},
 };
+pub(crate) use databags::unit_address;

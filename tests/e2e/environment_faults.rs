@@ -103,15 +103,7 @@ fn a_missing_binary_and_an_unusable_disk_are_reported_until_they_are_fixed() {
     let program = folder.path().join("valkey-server");
     let charm = charm::folder().display().to_string();
     let variable = format!("VALKEY_OPERATOR_SERVER={}", program.display());
-    model.juju(&[
-        "deploy",
-        &charm,
-        "valkey",
-        "--env",
-        "VALKEY_OPERATOR_WORKLOAD=process",
-        "--env",
-        &variable,
-    ]);
+    model.juju(&["deploy", &charm, "valkey", "--env", &variable]);
     says(
         &model,
         "valkey/0",

@@ -141,6 +141,7 @@ impl Model {
 
     /// Creates an empty model whose units are processes on this machine.
     fn local(slot: Slot, server: Option<PathBuf>) -> Self {
+        // Units in network namespaces have no loopback address, so the charm would use the systemd of this machine.
         let mut environment = vec!["VALKEY_OPERATOR_WORKLOAD=process".to_owned()];
         environment
             .extend(server.map(|server| format!("VALKEY_OPERATOR_SERVER={}", server.display())));
