@@ -110,7 +110,7 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<(Outcome, 
         let failed = apply_steps(ctx, &seen, plan.steps()).await?;
         let applied = Applied::note(&plan, failed, &mut failure);
         if Pacing::waits(&plan, applied) {
-            progress.show(ctx, &plan, failure.as_ref()).await?;
+            progress.show(ctx, &seen, &plan, failure.as_ref()).await?;
         }
         match pacing.next(&plan, applied, begun.elapsed()) {
             Next::Observe => {}

@@ -1,12 +1,15 @@
-//! Statuses for `juju status`: a unit is `active` only while nothing is wrong.
+//! Statuses for `juju status`. That of a unit says whether it serves; the application is `active` only while nothing is
+//! wrong with any member.
 //!
 //! A message says what works, then which unit or thing is missing, then what to do if a person has to act.
 
 use crate::context::Context;
 use juju::hook_tools::{Status, StatusKind};
 use planner::{
-    Observation, Plan, Reason, Severity, UnitName, invariants, numbers::majority,
-    observation::Role, peer_data::UnitState,
+    Observation, Plan, Reason, Severity, UnitName, invariants,
+    numbers::majority,
+    observation::Role,
+    peer_data::{LockPurpose, UnitState},
 };
 use workload::{Workload, WorkloadError, systemd::kernel_complaints};
 
@@ -14,7 +17,7 @@ use workload::{Workload, WorkloadError, systemd::kernel_complaints};
 #[must_use]
 pub fn of_unit(ctx: &Context, seen: &Observation, plan: &Plan) -> Status {
     if let Some(problem) = &ctx.option_problem {
-        return Status::new(StatusKind::Blocked, problem.clone());
+        return with_role(seen, Status::new(StatusKind::Blocked, problem.clone()));
     }
     let rejected = ctx.rejected_options.join("; ");
     let own = match &ctx.credentials_pending {
@@ -25,7 +28,7 @@ pub fn of_unit(ctx: &Context, seen: &Observation, plan: &Plan) -> Status {
         )),
         None => None,
     };
-    let mut status = of_look(seen, plan, own);
+    let mut status = of_observation(seen, plan, own);
     if status.kind == StatusKind::Active
         && let Some(warning) = &ctx.warning
     {
@@ -47,73 +50,146 @@ pub fn of_unit(ctx: &Context, seen: &Observation, plan: &Plan) -> Status {
 }
 
 /// Returns the status for an observation and its plan. `own` is a status that the planner does not know about.
-#[must_use]
-pub fn of_look(seen: &Observation, plan: &Plan, own: Option<Status>) -> Status {
+fn of_observation(seen: &Observation, plan: &Plan, own: Option<Status>) -> Status {
     if let Some(reason) = plan.reason() {
-        return of_reason(reason);
+        return of_wait(seen, reason);
     }
-    if let Some(trouble) = seen
-        .server(&seen.me)
-        .and_then(|server| server.disk_trouble.clone())
-    {
-        return of_reason(&Reason::DiskTrouble(trouble));
+    let server = seen.server(&seen.me);
+    if let Some(trouble) = server.and_then(|server| server.disk_trouble.clone()) {
+        return of_wait(seen, &Reason::DiskTrouble(trouble));
     }
     if let Some(problem) = seen.malformed.first() {
-        return Status::new(
-            StatusKind::Waiting,
-            format!(
-                "cannot read the peer data: {problem}; waiting for that unit to write it again"
-            ),
+        let text = format!(
+            "cannot read the peer data: {problem}; waiting for that unit to write it again"
         );
+        return of_wait(seen, &Reason::Degraded(text));
     }
     if let Some(own) = own {
-        return own;
+        return with_role(seen, own);
     }
     if seen.mine().data.state != UnitState::Member {
         return Status::new(StatusKind::Waiting, "waiting to join");
     }
-    let role = match seen.server(&seen.me).map(|server| &server.role) {
+    let role = match server.map(|server| &server.role) {
         Some(Role::Primary) => "primary",
         Some(Role::Replica { .. }) => "replica",
         None => "server does not answer",
     };
-    match problems(seen) {
-        Some(problems) => Status::new(StatusKind::Waiting, format!("{role}{problems}")),
-        None if seen.members().len() == 2 => Status::new(
-            StatusKind::Active,
-            format!("{role}; no automatic failover with two units"),
-        ),
-        None => Status::new(StatusKind::Active, role),
+    let Some((health, problems)) = problems(seen) else {
+        let advice = match seen.members().len() {
+            2 => "; no automatic failover with two units",
+            _ => "",
+        };
+        return Status::new(StatusKind::Active, format!("{role}{advice}"));
+    };
+    let kind = match health {
+        _ if !serves(seen) => StatusKind::Waiting,
+        Health::UnitDown => StatusKind::Active,
+        Health::Changing | Health::Degraded => StatusKind::Maintenance,
+    };
+    Status::new(kind, format!("{role}; {problems}"))
+}
+
+/// Returns the role in which this unit works for clients, if it does.
+fn role(seen: &Observation) -> Option<&'static str> {
+    let is_member = seen.mine().data.state == UnitState::Member;
+    let server = seen.server(&seen.me).filter(|_| is_member)?;
+    match server.role {
+        _ if server.loading.is_some() => None,
+        Role::Primary => (seen.primary().as_ref() == Some(&seen.me)).then_some("primary"),
+        Role::Replica { link_up, .. } => link_up.then_some("replica"),
     }
 }
 
-/// Returns what is wrong with the members, to be appended to what works; `None` if they are healthy.
-///
-/// A unit that is down explains most other problems, so only that is shown unless writes or the failover do not work.
-fn problems(seen: &Observation) -> Option<String> {
-    let found = invariants::violations(seen);
-    let (first, rest) = found.split_first()?;
-    let members = seen.members();
-    let down: Vec<&str> = members
-        .iter()
-        .filter(|unit| !seen.is_reachable(unit))
-        .map(UnitName::as_str)
-        .collect();
-    if !down.is_empty() && invariants::grave(seen).is_empty() {
-        let verb = if down.len() == 1 { "is" } else { "are" };
-        let last = members.len() - down.len() <= majority(members.len());
-        let advice = if last {
-            "; no further unit may fail"
-        } else {
-            ""
-        };
-        return Some(format!("; {} {verb} down{advice}", down.join(", ")));
+/// Returns whether this unit works for clients, and the application accepts writes and can fail over.
+fn serves(seen: &Observation) -> bool {
+    role(seen).is_some() && invariants::grave(seen).is_empty()
+}
+
+/// Puts this unit's role before a message, so that no problem hides which unit is the primary.
+#[must_use]
+pub fn with_role(seen: &Observation, mut status: Status) -> Status {
+    if let Some(role) = role(seen) {
+        status.message = format!("{role}; {}", status.message);
     }
-    Some(if rest.is_empty() {
-        format!(", degraded: {first}")
+    status
+}
+
+/// Returns this unit's status while its plan waits. It is not `waiting` as long as the unit serves.
+#[must_use]
+pub fn of_wait(seen: &Observation, reason: &Reason) -> Status {
+    let mut status = with_role(seen, of_reason(reason));
+    if status.kind == StatusKind::Waiting && serves(seen) {
+        status.kind = StatusKind::Maintenance;
+    }
+    status
+}
+
+/// Why the members are not as they should be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Health {
+    /// Only because units join, leave or restart as planned.
+    Changing,
+    /// Units are down, and nothing else is wrong.
+    UnitDown,
+    /// For another reason.
+    Degraded,
+}
+
+/// Returns what is wrong with the members; `None` if they are healthy.
+///
+/// A unit that is down or takes part in a planned change is named instead of the many violations that it causes.
+fn problems(seen: &Observation) -> Option<(Health, String)> {
+    if invariants::violations(seen).is_empty() {
+        return None;
+    }
+    let members = seen.members();
+    let down: Vec<&UnitName> = members.iter().filter(|it| !seen.is_reachable(it)).collect();
+    let others = seen.units.keys().filter(|unit| !down.contains(unit));
+    let changes: Vec<_> = others
+        .filter_map(|unit| Some((unit, planned_change(seen, unit)?)))
+        .collect();
+    let mut excused = down.clone();
+    excused.extend(changes.iter().map(|(unit, _)| unit));
+    let found = invariants::violations_except(seen, &excused, !changes.is_empty());
+
+    let mut parts = Vec::new();
+    if !down.is_empty() {
+        let names: Vec<&str> = down.iter().map(|unit| unit.as_str()).collect();
+        let verb = if down.len() == 1 { "is" } else { "are" };
+        parts.push(format!("{} {verb} down", names.join(", ")));
+    }
+    let health = if let Some((first, rest)) = found.split_first() {
+        parts.push(match rest.len() {
+            0 => format!("degraded: {first}"),
+            more => format!("degraded: {first} (and {more} more)"),
+        });
+        Health::Degraded
+    } else if down.is_empty() {
+        parts.extend(changes.first().map(|(unit, does)| format!("{unit} {does}")));
+        Health::Changing
     } else {
-        format!(", degraded: {first} (and {} more)", rest.len())
-    })
+        if members.len() - down.len() <= majority(members.len()) {
+            parts.push("no further unit may fail".to_owned());
+        }
+        Health::UnitDown
+    };
+    Some((health, parts.join("; ")))
+}
+
+/// Returns what a unit does on purpose that the other members notice.
+fn planned_change(seen: &Observation, name: &UnitName) -> Option<&'static str> {
+    let unit = seen.units.get(name)?;
+    let holds_lock = seen.lock_holder() == Some(name);
+    match unit.data.state {
+        _ if unit.dying => Some("is leaving"),
+        // Its databag, even with its address, can be older than what the Sentinels know.
+        UnitState::New => (holds_lock || seen.is_reachable(name) || seen.may_have_unknown_unit())
+            .then_some("is joining"),
+        UnitState::Member => (holds_lock && unit.data.lock.wants == Some(LockPurpose::Restart))
+            .then_some("is restarting"),
+        UnitState::Detached | UnitState::Left => None,
+    }
 }
 
 /// Adds a hint to an active status while this unit has preserved writes that the other units lack.
@@ -173,35 +249,42 @@ pub fn of_failure(error: &anyhow::Error) -> Status {
 /// Returns the application's status, which the leader sets.
 #[must_use]
 pub fn of_application(ctx: &Context, seen: &Observation) -> Status {
-    if let Some(problem) = &ctx.option_problem {
-        return Status::new(StatusKind::Blocked, problem.clone());
-    }
-    let trouble = seen.members().into_iter().find_map(|unit| {
-        let trouble = seen.server(&unit)?.disk_trouble.clone()?;
-        Some(format!("{unit} cannot write data to disk: {trouble}"))
+    of_members(seen, ctx.option_problem.clone())
+}
+
+fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
+    let members = seen.members();
+    let blocked = option_problem.or_else(|| {
+        members.iter().find_map(|unit| {
+            let trouble = seen.server(unit)?.disk_trouble.as_ref()?;
+            Some(format!("{unit} cannot write data to disk: {trouble}"))
+        })
     });
-    if let Some(trouble) = trouble {
-        return Status::new(StatusKind::Blocked, trouble);
-    }
-    let members = seen.members().len();
     let expected = seen.units.values().filter(|unit| !unit.dying).count();
-    match seen.primary() {
-        None => seen.data_away().map_or_else(
-            || Status::new(StatusKind::Waiting, "no primary"),
-            |reason| of_reason(&reason),
-        ),
-        Some(primary) => {
-            if members < expected {
-                Status::new(
-                    StatusKind::Waiting,
-                    format!("primary {primary}; {members} of {expected} units have joined"),
-                )
-            } else if let Some(problems) = problems(seen) {
-                Status::new(StatusKind::Waiting, format!("primary {primary}{problems}"))
-            } else {
-                Status::new(StatusKind::Active, format!("primary {primary}"))
+    let primary = seen.primary();
+    let (kind, rest) = match (blocked, problems(seen)) {
+        (Some(problem), _) => (StatusKind::Blocked, Some(problem)),
+        (None, problems) if primary.is_none() => {
+            if let Some(reason) = seen.data_away() {
+                return of_reason(&reason);
             }
+            let problems = problems.filter(|_| !members.is_empty());
+            (StatusKind::Waiting, problems.map(|(_, text)| text))
         }
+        (None, Some((Health::UnitDown | Health::Degraded, text))) => {
+            (StatusKind::Waiting, Some(text))
+        }
+        _ if members.len() < expected => {
+            let text = format!("{} of {expected} units have joined", members.len());
+            (StatusKind::Maintenance, Some(text))
+        }
+        (None, Some((Health::Changing, text))) => (StatusKind::Maintenance, Some(text)),
+        (None, None) => (StatusKind::Active, None),
+    };
+    let works = primary.map_or_else(|| "no primary".to_owned(), |it| format!("primary {it}"));
+    match rest {
+        Some(rest) => Status::new(kind, format!("{works}; {rest}")),
+        None => Status::new(kind, works),
     }
 }
 
@@ -233,30 +316,80 @@ mod tests {
             ),
             (
                 "me=0 0:P 1:R 2:X",
-                "waiting: primary; valkey/2 is down; no further unit may fail",
+                "active: primary; valkey/2 is down; no further unit may fail",
             ),
             (
                 "me=1 0:P 1:R 2:R 3:R 4:X",
-                "waiting: replica; valkey/4 is down",
+                "active: replica; valkey/4 is down",
             ),
             (
                 "me=0 0:P 1:R 2:R 3:X 4:X",
-                "waiting: primary; valkey/3, valkey/4 are down; no further unit may fail",
+                "active: primary; valkey/3, valkey/4 are down; no further unit may fail",
             ),
             // Without a majority of Sentinels, the failover does not work.
             (
                 "me=0 0:P 1:Rz 2:X",
-                "waiting: primary, degraded: 1 of 3 Sentinels available, a failover needs 2 (and 3 more)",
+                "waiting: primary; valkey/2 is down; degraded: 1 of 3 Sentinels available, a failover needs 2 (and 1 more)",
+            ),
+            (
+                "me=0 0:P 1:R 2:R 3:J lock=3",
+                "maintenance: primary; valkey/3 is joining",
+            ),
+            (
+                "me=0 0:P 1:Rs 2:R restart=1",
+                "maintenance: primary; valkey/1 is restarting",
+            ),
+            (
+                "me=0 0:P 1:R 2:R 3:Rdz",
+                "maintenance: primary; valkey/3 is leaving",
+            ),
+            // A planned change hides no failure.
+            (
+                "me=0 0:P 1:X 2:R restart=1",
+                "active: primary; valkey/1 is down; no further unit may fail",
+            ),
+            (
+                "me=0 0:P 1:Rs 2:R 3:J lock=3",
+                "maintenance: primary; degraded: server of valkey/1 does not answer: connection refused",
             ),
         ] {
-            let status = of_look(&seen(case), &Plan::Done, None);
-            let kind = match status.kind {
-                StatusKind::Active => "active",
-                StatusKind::Waiting => "waiting",
-                _ => "other",
-            };
-            assert_eq!(format!("{kind}: {}", status.message), expected, "{case}");
+            let status = of_observation(&seen(case), &Plan::Done, None);
+            assert_eq!(shown(&status), expected, "{case}");
         }
+    }
+
+    fn shown(status: &Status) -> String {
+        format!("{}: {}", status.kind.as_str(), status.message)
+    }
+
+    #[test]
+    fn the_application_waits_after_a_failure_but_not_during_a_planned_change() {
+        for (case, expected) in [
+            ("me=0 0:P 1:R 2:R", "active: primary valkey/0"),
+            ("me=0 0:N 1:N", "waiting: no primary"),
+            (
+                "me=0 0:P 1:R 2:R 3:J 4:N lock=3",
+                "maintenance: primary valkey/0; 3 of 5 units have joined",
+            ),
+            (
+                "me=0 0:P 1:R 2:X 3:N",
+                "waiting: primary valkey/0; valkey/2 is down; no further unit may fail",
+            ),
+        ] {
+            assert_eq!(shown(&of_members(&seen(case), None)), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn no_problem_hides_the_primary() {
+        let seen = seen("me=0 0:P 1:R 2:R");
+        let application = of_members(&seen, Some("wrong".to_owned()));
+        assert_eq!(shown(&application), "blocked: primary valkey/0; wrong");
+        let own = Status::new(StatusKind::Blocked, "wrong");
+        let unit = of_observation(&seen, &Plan::Done, Some(own));
+        assert_eq!(shown(&unit), "blocked: primary; wrong");
+        let pending = of_wait(&seen, &Reason::Degraded("pending".to_owned()));
+        assert_eq!(shown(&pending), "maintenance: primary; pending");
     }
 
     #[test]
@@ -267,11 +400,11 @@ mod tests {
             panic!("the Sentinel answers");
         };
         sentinel.full = true;
-        let status = of_look(&full, &Plan::Done, None);
-        assert_eq!(status.kind, StatusKind::Waiting);
+        let status = of_observation(&full, &Plan::Done, None);
+        assert_eq!(status.kind, StatusKind::Maintenance);
         assert_eq!(
             status.message,
-            "primary, degraded: Sentinel of valkey/1 has reached its client limit"
+            "primary; degraded: Sentinel of valkey/1 has reached its client limit"
         );
     }
 }

@@ -25,6 +25,9 @@ pub struct Detail {
     /// Names and values of all other details, in the order in which they are shown.
     #[serde(serialize_with = "as_map")]
     pub facts: Vec<(&'static str, String)>,
+    /// Names of the details that have nothing to tell now. Only the JSON contains them.
+    #[serde(skip)]
+    pub idle: Vec<&'static str>,
     /// The next steps of this unit.
     pub next_steps: Vec<String>,
     /// Conditions that should hold but do not.
@@ -32,6 +35,9 @@ pub struct Detail {
     /// What the user can do.
     pub advice: Vec<String>,
 }
+
+/// The value of a list without entries.
+const NONE: &str = "none";
 
 /// Keys in the JSON that differ from the names in the table. Programs use them, so they have to stay.
 const KEYS: [(&str, &str); 4] = [
@@ -88,7 +94,7 @@ async fn client_users(ctx: &Context) -> String {
     let added = added_users(&file).into_iter().map(user_in);
     users.extend(added.map(|name| format!("{name} (created by hand)")));
     if users.is_empty() {
-        users.push("none".to_owned());
+        users.push(NONE.to_owned());
     }
     users.join("; ")
 }
@@ -120,7 +126,7 @@ fn preserved_data(preserved: &[PreservedSet]) -> String {
         })
         .collect();
     if sets.is_empty() {
-        "none".to_owned()
+        NONE.to_owned()
     } else {
         sets.join("; ")
     }
@@ -149,6 +155,7 @@ fn describe(seen: &Observation, plan: &planner::Plan, status: String) -> Detail 
         unit: seen.me.clone(),
         status,
         facts: facts(seen, plan),
+        idle: idle(seen),
         next_steps,
         violations: invariants::violations(seen),
         advice,
@@ -207,6 +214,36 @@ fn facts(seen: &Observation, plan: &planner::Plan) -> Vec<(&'static str, String)
             seen.app.deployment_id.clone().unwrap_or_default(),
         ),
     ]
+}
+
+/// Returns the names of the facts that are as they always are on a healthy unit.
+fn idle(seen: &Observation) -> Vec<&'static str> {
+    let (mine, local) = (seen.mine(), &seen.local);
+    let server = seen.server(&seen.me);
+    let is_member = mine.data.state == UnitState::Member && !mine.dying;
+    let unlocked = seen.lock_holder().is_none() && mine.data.lock.wants.is_none();
+    let bootstrap = seen.app.bootstrap.as_ref();
+    let run = [local.server, local.sentinel, local.watch] == [Process::Running; 3];
+    let all = [
+        ("State", is_member),
+        // The status and the next steps say the same.
+        ("Plan", true),
+        ("Rolling-ops lock", unlocked),
+        ("Membership lease", seen.lease == Lease::Free),
+        ("Bootstrap", bootstrap.is_some_and(|it| it.done)),
+        // People compare positions to choose a copy after an outage.
+        ("Position", seen.primary().is_some()),
+        (
+            "Processes",
+            run && server.is_some_and(|it| it.loading.is_none()),
+        ),
+        ("Storage", is_member && seen.storage == Storage::Ready),
+        ("Passwords", seen.users == Users::Ready),
+        ("Disk", server.is_none_or(|it| it.disk_trouble.is_none())),
+        ("Deployment", is_member),
+    ];
+    let idle = all.into_iter().filter(|(_, is_idle)| *is_idle);
+    idle.map(|(name, _)| name).collect()
 }
 
 fn yes(value: bool) -> String {
@@ -279,7 +316,7 @@ fn position(seen: &Observation) -> String {
                 "no clean shutdown"
             }
         ),
-        (None, None) => "none".to_owned(),
+        (None, None) => NONE.to_owned(),
     }
 }
 
@@ -342,7 +379,7 @@ fn settings_pending(seen: &Observation) -> String {
         None => {}
     }
     if pending.is_empty() {
-        "none".to_owned()
+        NONE.to_owned()
     } else {
         pending.join(", ")
     }
@@ -451,6 +488,9 @@ pub fn answer(detail: &Detail) -> anyhow::Result<Answer> {
         ("Status", detail.status.clone()),
     ];
     pairs.extend(detail.facts.iter().cloned());
+    pairs.retain(|(name, value)| {
+        !detail.idle.contains(name) && !["", NONE].contains(&value.as_str())
+    });
     let mut text = table::pairs(&pairs);
     text.push_str(&table::list("Next steps:", &detail.next_steps));
     text.push_str(&table::list("Problems:", &detail.violations));

@@ -265,7 +265,7 @@ fn of_all(up: Option<usize>, all: Option<usize>) -> String {
 /// When the result cannot be written as JSON.
 pub fn answer(topology: &Topology) -> anyhow::Result<Answer> {
     let mut units = Table::new([
-        "Unit", "Address", "Role", "Follows", "Link", "Behind", "Priority", "Keys", "Note",
+        "Unit", "Address", "Role", "Follows", "Link", "Behind", "Keys", "Note",
     ]);
     for row in &topology.units {
         let behind = match (row.behind_bytes, row.behind_seconds) {
@@ -282,7 +282,6 @@ pub fn answer(topology: &Topology) -> anyhow::Result<Answer> {
                 .map_or("", |up| if up { "up" } else { "down" })
                 .to_owned(),
             behind,
-            shown(row.priority.as_ref()),
             shown(row.keys.as_ref()),
             note(row),
         ]);
@@ -316,11 +315,16 @@ pub fn answer(topology: &Topology) -> anyhow::Result<Answer> {
         ("Fault tolerance", topology.fault_tolerance.text()),
     ]);
     let attention = table::list("Needs attention:", &topology.attention);
-    let text = format!(
-        "{head}\n{}\n{}{attention}",
-        units.render(),
-        sentinels.render()
-    );
+    // While nothing is wrong, the first line says all about the Sentinels.
+    let text = if attention.is_empty() {
+        format!("{head}\n{}", units.render())
+    } else {
+        format!(
+            "{head}\n{}\n{}{attention}",
+            units.render(),
+            sentinels.render()
+        )
+    };
     Answer::new(text, topology)
 }
 
@@ -359,22 +363,17 @@ mod tests {
     }
 
     #[test]
-    fn the_topology_shows_all_servers_and_sentinels() {
+    fn a_healthy_topology_shows_the_servers() {
         assert_eq!(
             text("me=1 0:P 1:R 2:R"),
             "\
 Primary          valkey/0 (3 of 3 Sentinels agree on valkey/0)
 Fault tolerance  1 more failure
 
-Unit      Address   Role     Follows   Link  Behind    Priority  Keys  Note
-valkey/0  10.0.0.0  primary  -         -     -         100       5     -
-valkey/1  10.0.0.1  replica  valkey/0  up    0 B, 0 s  100       5     -
-valkey/2  10.0.0.2  replica  valkey/0  up    0 B, 0 s  100       5     -
-
-Sentinel  Primary   Epoch  Quorum  Others  Replicas  Status
-valkey/0  valkey/0  1      2       2 of 2  2 of 2    ok
-valkey/1  valkey/0  1      2       2 of 2  2 of 2    ok
-valkey/2  valkey/0  1      2       2 of 2  2 of 2    ok
+Unit      Address   Role     Follows   Link  Behind    Keys  Note
+valkey/0  10.0.0.0  primary  -         -     -         5     -
+valkey/1  10.0.0.1  replica  valkey/0  up    0 B, 0 s  5     -
+valkey/2  10.0.0.2  replica  valkey/0  up    0 B, 0 s  5     -
 "
         );
     }
@@ -384,6 +383,7 @@ valkey/2  valkey/0  1      2       2 of 2  2 of 2    ok
         for (case, expected) in [
             ("me=0 0:P 1:R 2:X", "valkey/2  10.0.0.2  down"),
             ("me=0 0:P 1:R 2:X", "connection refused"),
+            ("me=0 0:P 1:R 2:X", "Sentinel  Primary   Epoch  Quorum"),
             (
                 "me=0 0:P 1:R 2:X",
                 "Needs attention:\n- 2 of 3 Sentinels agree on the primary\n- server of valkey/2",

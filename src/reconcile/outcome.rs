@@ -130,8 +130,10 @@ pub(super) async fn show(
     let detached = leaving && ctx.juju.mine.state == UnitState::Detached;
     let unit = match (failure, &ctx.missing) {
         // The planner knows only that there is no server, not why.
-        (_, Some(missing)) => missing.clone(),
-        (Some(failure), None) if plan.reason().is_none() => status::of_failure(&failure.error),
+        (_, Some(missing)) => status::with_role(seen, missing.clone()),
+        (Some(failure), None) if plan.reason().is_none() => {
+            status::with_role(seen, status::of_failure(&failure.error))
+        }
         _ if detached => status::of_reason(&Reason::Detached),
         _ if leaving => status::of_reason(&Reason::Leaving),
         _ => {

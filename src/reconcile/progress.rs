@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use super::Failure;
 use crate::{context::Context, limits::PROGRESS_SHOWN_EVERY, status};
 use juju::hook_tools::Status;
-use planner::{Plan, Reason};
+use planner::{Observation, Plan, Reason};
 
 /// The status that a reconcile has shown last.
 #[derive(Default)]
@@ -22,12 +22,13 @@ impl Progress {
     pub(super) async fn show(
         &mut self,
         ctx: &Context,
+        seen: &Observation,
         plan: &Plan,
         failure: Option<&Failure>,
     ) -> anyhow::Result<()> {
         let status = match (plan.reason(), failure) {
-            (Some(reason), _) => status::of_reason(reason),
-            (None, Some(failure)) => status::of_failure(&failure.error),
+            (Some(reason), _) => status::of_wait(seen, reason),
+            (None, Some(failure)) => status::with_role(seen, status::of_failure(&failure.error)),
             (None, None) => return Ok(()),
         };
         let progress = plan.reason().is_some_and(Reason::is_progress);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{
     Plan,
     facts::Consensus,
+    names::UnitName,
     numbers::{min_replicas_to_write, sentinel_quorum},
     observation::{Observation, Role, Seen},
     step::Step,
@@ -57,19 +58,29 @@ pub fn grave(seen: &Observation) -> Vec<String> {
 /// Sentinel lists exactly the other Sentinels and the replicas. Quorum and write fence fit the number of members.
 #[must_use]
 pub fn violations(seen: &Observation) -> Vec<String> {
+    violations_except(seen, &[], false)
+}
+
+/// Returns the [`violations`] that have another cause than the `excused` units.
+///
+/// While the members are `changing`, their number is not settled, and neither is anything that follows from it.
+#[must_use]
+pub fn violations_except(seen: &Observation, excused: &[&UnitName], changing: bool) -> Vec<String> {
     let members = seen.members();
+    let checked = || members.iter().filter(|unit| !excused.contains(unit));
     let mut found = grave(seen);
     if let Consensus::Agreed { votes, .. } = seen.consensus()
-        && votes < members.len()
+        && votes < checked().count()
     {
         found.push(format!(
             "{votes} of {} Sentinels agree on the primary",
             members.len()
         ));
     }
-    for unit in &members {
-        server_violations(seen, unit, members.len(), &mut found);
-        sentinel_violations(seen, unit, &members, &mut found);
+    let settled = (!changing).then_some(members.as_slice());
+    for unit in checked() {
+        server_violations(seen, unit, settled, &mut found);
+        sentinel_violations(seen, unit, settled, &mut found);
     }
     found.extend(seen.raw_addresses());
     found
@@ -77,8 +88,8 @@ pub fn violations(seen: &Observation) -> Vec<String> {
 
 fn server_violations(
     seen: &Observation,
-    unit: &super::names::UnitName,
-    members: usize,
+    unit: &UnitName,
+    members: Option<&[UnitName]>,
     found: &mut Vec<String>,
 ) {
     let server = match seen.servers.get(unit) {
@@ -124,12 +135,14 @@ fn server_violations(
     if server.priority == 0 {
         found.push(format!("{unit} is not promotable yet"));
     }
-    let fence = u64::try_from(min_replicas_to_write(members)).unwrap_or(u64::MAX);
+    let fence = members.and_then(|all| u64::try_from(min_replicas_to_write(all.len())).ok());
     if server.min_replicas == Some(FENCE_ENGAGED) {
         found.push(format!(
             "{unit} refuses writes until the Sentinels confirm that it is the primary"
         ));
-    } else if let Some(value) = server.min_replicas.filter(|value| *value != fence) {
+    } else if let Some((value, fence)) = server.min_replicas.zip(fence)
+        && value != fence
+    {
         found.push(format!(
             "min-replicas-to-write on {unit} is {value}, expected {fence}"
         ));
@@ -138,8 +151,8 @@ fn server_violations(
 
 fn sentinel_violations(
     seen: &Observation,
-    unit: &super::names::UnitName,
-    members: &[super::names::UnitName],
+    unit: &UnitName,
+    members: Option<&[UnitName]>,
     found: &mut Vec<String>,
 ) {
     let monitor = match seen.sentinels.get(unit) {
@@ -159,13 +172,6 @@ fn sentinel_violations(
         }
         None => return,
     };
-    let quorum = sentinel_quorum(members.len());
-    if monitor.quorum != quorum {
-        found.push(format!(
-            "quorum on {unit} is {}, expected {quorum}",
-            monitor.quorum
-        ));
-    }
     if let Some(why) = seen.impairment(unit) {
         found.push(format!(
             "Sentinel of {unit} cannot replace the primary: {why}"
@@ -177,7 +183,17 @@ fn sentinel_violations(
     if monitor.down {
         found.push(format!("Sentinel of {unit} cannot reach the primary"));
     }
-    let host = |name: &super::names::UnitName| seen.host_of(name).unwrap_or_default().to_owned();
+    let Some(members) = members else {
+        return;
+    };
+    let quorum = sentinel_quorum(members.len());
+    if monitor.quorum != quorum {
+        found.push(format!(
+            "quorum on {unit} is {}, expected {quorum}",
+            monitor.quorum
+        ));
+    }
+    let host = |name: &UnitName| seen.host_of(name).unwrap_or_default().to_owned();
     let others: BTreeSet<String> = members
         .iter()
         .filter(|other| *other != unit)
@@ -215,7 +231,7 @@ fn sentinel_violations(
 }
 
 /// Describes a list of a Sentinel that differs from the members.
-fn wrong_list(unit: &super::names::UnitName, what: &str, listed: usize, expected: usize) -> String {
+fn wrong_list(unit: &UnitName, what: &str, listed: usize, expected: usize) -> String {
     if listed == expected {
         format!("Sentinel of {unit} lists the wrong {what}")
     } else {

@@ -39,7 +39,10 @@ pub fn examine(model: &Model, expected: usize) -> Result<Settled, String> {
         examine_sentinel(model, unit, &settled, &units)?;
     }
     for unit in &units {
-        if unit.workload != "active" || unit.agent != "idle" {
+        let misses_one = ["is down", "are down"]
+            .iter()
+            .any(|words| unit.message.contains(words));
+        if unit.workload != "active" || unit.agent != "idle" || misses_one {
             return Err(format!(
                 "{} is {}/{}: {}",
                 unit.name, unit.workload, unit.agent, unit.message

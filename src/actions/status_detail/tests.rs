@@ -58,6 +58,27 @@ fn facts_explain_the_status() {
 }
 
 #[test]
+fn the_table_shows_internal_state_only_where_it_is_not_idle() {
+    let names = |case| {
+        let text = answer(&detail(case)).unwrap().text;
+        let rows = text.lines().filter_map(|line| line.split_once("  "));
+        rows.map(|(name, _)| name).collect::<Vec<_>>().join(", ")
+    };
+    assert_eq!(
+        names("me=0 0:P 1:R 2:R"),
+        "Unit, Status, Role, Leader, Server version, Charm version"
+    );
+    for (case, name) in [
+        ("me=0 0:P 1:N lock=1", "Rolling-ops lock"),
+        ("me=0 0:P 1:R 2:R lease=valkey/2", "Membership lease"),
+        ("me=1 old 0:P 1:R 2:R", "Settings pending"),
+        ("me=2 0:X 1:X 2:Rs names=0", "Position, Processes"),
+    ] {
+        assert!(names(case).contains(name), "{case}: {}", names(case));
+    }
+}
+
+#[test]
 fn the_detail_says_what_the_user_can_do() {
     let waits = detail("me=2 0:X 1:X 2:Rs names=0");
     assert!(!waits.advice.is_empty(), "{waits:?}");
