@@ -108,24 +108,34 @@ fn every_action_is_described_and_takes_a_format() {
     );
 }
 
+/// Where the texts of statuses are: a file, and the words before and after them. Each occurrence counts.
+const STATUS_TEXTS: [(&str, &str, &str); 9] = [
+    ("src/status.rs", "pub fn of_unit", "#[cfg(test)]"),
+    ("src/install.rs", "Status::new(", ")"),
+    ("crates/planner/src/reason.rs", "Display for Reason", "\n}"),
+    ("crates/planner/src/invariants.rs", "fn grave", "fn permit"),
+    ("crates/planner/src/facts/raw_addresses.rs", "format!(", ")"),
+    ("crates/planner/src/refresh.rs", "fn obstacle_by", "\n}"),
+    ("crates/planner/src/steps/restart.rs", "format!(", ")"),
+    ("crates/planner/src/steps/drift.rs", "Degraded(", ")"),
+    ("crates/planner/src/steps/depart.rs", "Degraded(", ")"),
+];
+
 #[test]
-fn every_reason_to_wait_is_described() {
+fn every_text_of_a_status_is_described() {
     let page = read("docs/reference/statuses.md").replace('`', "");
-    let source = read("crates/planner/src/reason.rs");
-    let shown = source
-        .split_once("impl fmt::Display for Reason {")
-        .and_then(|(_, rest)| rest.split_once("\n}\n"))
-        .expect("the texts are there")
-        .0;
-    // Every second piece is a text; what comes before its first value is the same in all messages.
-    let texts = shown.split('"').skip(1).step_by(2);
-    let fixed = texts.map(|text| {
-        let begin = text.split(['{', ':', ';']).next().unwrap_or_default();
-        begin.replace('`', "")
-    });
-    let missing: Vec<String> = fixed
-        .filter(|text| text.len() > 5 && !page.contains(text.trim_end()))
-        .collect();
+    let mut missing = Vec::new();
+    for (path, before, after) in STATUS_TEXTS {
+        let source = read(path).replace('`', "");
+        assert!(source.contains(before), "{path} has no {before:?}");
+        let parts = source.split(before).skip(1);
+        let parts = parts.filter_map(|rest| rest.split(after).next());
+        // Every second piece is a text, and every second piece of a text is the same in all messages.
+        let texts = parts.flat_map(|part| part.split('"').skip(1).step_by(2));
+        let fixed = texts.flat_map(|text| text.split(['{', '}']).step_by(2));
+        let fixed = fixed.map(|text| text.trim_matches(|it: char| !it.is_alphabetic()));
+        missing.extend(fixed.filter(|text| !page.contains(text)).map(str::to_owned));
+    }
     assert!(
         missing.is_empty(),
         "statuses.md does not have: {missing:#?}"
