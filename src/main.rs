@@ -57,7 +57,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    // Also for what is started: Sentinel writes its file anew with its passwords in it, and so anew its mode.
+    // Child processes inherit it: Sentinel creates its file again for each change, and the file contains passwords.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     // Dispatched hooks have no arguments; parsing them is left out of every hook's way.
     let dispatched = std::env::args_os().len() <= 1;

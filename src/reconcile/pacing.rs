@@ -30,7 +30,7 @@ pub enum Applied {
 }
 
 impl Applied {
-    /// Takes in which step of a plan did not work, if one did not; `failure` is what the pass tells a person when it
+    /// Records which step of a plan did not work, if one did not; `failure` is what the reconcile tells a person when it
     /// ends.
     pub fn note<F>(plan: &Plan, failed: Option<F>, failure: &mut Option<F>) -> Self {
         if failed.is_some() {
@@ -47,28 +47,28 @@ impl Applied {
     }
 }
 
-/// What a pass does after a plan.
+/// What a reconcile does after a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// It observes again at once.
     Observe,
-    /// It looks again after a pause.
+    /// It observes again after a pause.
     Pause(Duration),
     /// It ends; the rest is for a later hook.
     End,
 }
 
-/// Keeps the time of one pass.
+/// Keeps the time of one reconcile.
 #[derive(Debug, Clone)]
 pub struct Pacing {
     leaving: bool,
     limit: Duration,
     pause: Duration,
-    looks: u32,
+    observations: u32,
 }
 
 impl Pacing {
-    /// Begins a pass.
+    /// Begins a reconcile.
     #[must_use]
     pub fn new(intent: &Intent) -> Self {
         let leaving = *intent == Intent::Leave;
@@ -80,14 +80,14 @@ impl Pacing {
                 RECONCILE_LIMIT
             },
             pause: POLL_MIN,
-            looks: 0,
+            observations: 0,
         }
     }
 
-    /// Returns whether the pass looked as often as it may; a plan that never ends is a fault.
+    /// Returns whether the reconcile has observed as often as it may; a plan that never ends is a fault.
     #[must_use]
     pub const fn exhausted(&self) -> bool {
-        self.looks >= OBSERVATIONS_MAX
+        self.observations >= OBSERVATIONS_MAX
     }
 
     /// Returns whether something is awaited within the hook after `plan`.
@@ -100,9 +100,9 @@ impl Pacing {
         }
     }
 
-    /// Decides what follows a plan that was carried out, `elapsed` after the pass began.
+    /// Decides what follows a plan that was applied, `elapsed` after the reconcile began.
     pub fn next(&mut self, plan: &Plan, applied: Applied, elapsed: Duration) -> Next {
-        self.looks += 1;
+        self.observations += 1;
         if Self::waits(plan, applied) {
             let soon = self.leaving || plan.reason().is_none_or(Reason::comes_soon);
             let limit = if soon {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_and_begin_anew_after_work() {
+    fn pauses_double_and_begin_again_after_work() {
         let mut pacing = Pacing::new(&Intent::Leave);
         let poll = Plan::Poll(Reason::NoPrimary);
         let pauses: Vec<Next> = (0..6)

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use planner::{
-    fence::{Guard, Look, Next, Opinion},
+    fence::{Guard, Next, Opinion, Sample},
     limits::FENCE_ENGAGED,
     numbers::min_replicas_to_write,
 };
@@ -45,17 +45,17 @@ pub(super) async fn guard(
         };
         match heard {
             Heard::Answer(answer) => {
-                let look = look(&answer);
-                let normal_setting = if look.setting == FENCE_ENGAGED {
+                let sample = sample(&answer);
+                let normal_setting = if sample.setting == FENCE_ENGAGED {
                     normal_setting(workload).await
                 } else {
                     0
                 };
-                if guard.look(running_time(), look, normal_setting) == Next::Ask {
+                if guard.observe(running_time(), sample, normal_setting) == Next::Ask {
                     let opinions = opinions(workload, address, credentials).await;
                     guard.heard(running_time(), &opinions);
                 }
-                if order.is_some_and(|fence| fence == look.setting && fence != FENCE_ENGAGED) {
+                if order.is_some_and(|fence| fence == sample.setting && fence != FENCE_ENGAGED) {
                     waker.wake("the write fence was lifted");
                 }
             }
@@ -81,8 +81,8 @@ fn log_order(order: Option<u64>) {
 }
 
 /// Returns what the fence's rules need to know of an answer.
-fn look(answer: &Answer) -> Look {
-    Look {
+fn sample(answer: &Answer) -> Sample {
+    Sample {
         primary: answer.info.role == Role::Primary,
         setting: answer.fence,
         good: answer.info.good_replicas.unwrap_or(0),

@@ -134,7 +134,7 @@ async fn announcements(
                         units::stop_misled_sentinel(workload, address, to.host()).await;
                     }
                     if let Some(host) = introduced(&event)
-                        && units::note_stranger(workload, address, host).await
+                        && units::note_unknown_peer(workload, address, host).await
                     {
                         waker.wake("Sentinel was told of a host that is not a unit");
                     }

@@ -25,7 +25,7 @@ pub(super) async fn trust(workload: &Workload, address: &str) {
 /// Records that Sentinel was told of `host`, if that is not a unit. Returns whether the charm has to act.
 ///
 /// Sentinel logs in to every Sentinel and every primary that it is told of, sooner than anything could stop it.
-pub(super) async fn note_stranger(workload: &Workload, address: &str, host: &str) -> bool {
+pub(super) async fn note_unknown_peer(workload: &Workload, address: &str, host: &str) -> bool {
     trust(workload, address).await;
     if is_trusted(host) || may_be_behind_name(address, host) {
         return false;

@@ -45,7 +45,7 @@ fn one_of_three_founds() {
 }
 
 #[test]
-fn a_founder_that_leaves_is_replaced() {
+fn a_bootstrap_unit_that_leaves_is_replaced() {
     for frozen in [true, false] {
         let budget = Budget {
             kills: 1,

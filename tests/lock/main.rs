@@ -15,10 +15,10 @@
 mod bootstrap;
 mod cuts;
 mod hook;
+mod injected;
 mod memo;
 mod model;
 mod observe;
-mod planted;
 mod progress;
 mod scenarios;
 mod world;

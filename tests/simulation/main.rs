@@ -12,14 +12,14 @@
 mod clients;
 mod faults;
 mod generate;
+mod injected;
 mod juju;
-mod life;
 mod machine;
 mod oracles;
 mod person;
-mod planted;
 mod process;
 mod regressions;
+mod run;
 mod scenarios;
 mod script;
 mod seeds;
@@ -29,7 +29,7 @@ mod spectator;
 mod trace;
 mod world;
 
-use planted::Wrong as Deciders;
+use injected::Wrong as Deciders;
 use seeds::number;
 
 /// Number of seeds in the normal test run.

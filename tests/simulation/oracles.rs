@@ -218,7 +218,7 @@ fn holds_lock(world: &mut World, unit: u8, seen: &Observation) {
     });
     if let Some(other) = other {
         world.report(
-            "turn",
+            "lock",
             format!("valkey/{unit} and valkey/{other} both act under the rolling-ops lock"),
         );
     }

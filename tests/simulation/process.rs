@@ -28,9 +28,10 @@ use workload::{
 };
 
 use crate::{
+    injected,
     juju::{Hook, tools},
     machine::{Gate, disk_full, layout},
-    oracles, planted, services,
+    oracles, services,
     world::{Ctx, World, ms},
 };
 
@@ -213,7 +214,7 @@ impl valkey::simulation::Network for Process {
         if changes {
             self.ctx
                 .with(|world| oracles::before(world, self.unit, to, command));
-            if let Some(reply) = planted::instead(self, to, command) {
+            if let Some(reply) = injected::instead(self, to, command) {
                 return reply;
             }
         }

@@ -1,11 +1,11 @@
 //! Scripts that once violated a guarantee. The comments describe the faults, which are fixed.
 
-use crate::{Deciders, life};
+use crate::{Deciders, run};
 
 /// Runs a script and expects no violation.
 fn holds(script: &str) {
     let script = script.parse().unwrap();
-    let outcome = life::play(&script, Deciders::real(), true, 0);
+    let outcome = run::play(&script, Deciders::real(), true, 0);
     let text = outcome.text.join("\n");
     assert!(
         outcome.violations.is_empty(),

@@ -2,7 +2,7 @@
 //!
 //! The oracles check the guarantees. If a scenario violates one, the test prints the script.
 
-use crate::{Deciders, VARIANTS, life, script::Script, trace::seconds};
+use crate::{Deciders, VARIANTS, run, script::Script, trace::seconds};
 
 /// Seed for all randomness in a run. More seeds find nothing more here; random faults do.
 const SEED: u64 = 1;
@@ -24,7 +24,7 @@ fn keeps_its_promises(units: u8, faults: &str) {
                 }
             }
             let script: Script = text.parse().unwrap();
-            let outcome = life::play(&script, Deciders::real(), false, 0);
+            let outcome = run::play(&script, Deciders::real(), false, 0);
             let violations: Vec<String> = outcome
                 .violations
                 .iter()
@@ -234,7 +234,7 @@ fn s47_a_unit_is_replaced_while_first_copies_last_longer_than_the_lease() {
             "seed={SEED} units=3 juju=4.0\n60000 slow-copies 300000 60000\n60000 add-unit\n\
              85000 remove-unit {departing_unit}\n"
         );
-        let text = life::play(&script.parse().unwrap(), Deciders::real(), true, 0).text;
+        let text = run::play(&script.parse().unwrap(), Deciders::real(), true, 0).text;
         let at = |words: &str| text.iter().position(|line| line.contains(words));
         let left = at(&format!(
             "valkey/{departing_unit} plans (this unit has left)"

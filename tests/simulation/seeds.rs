@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use crate::{Deciders, REPLAYED, SEEDS, generate, life, script::Script, shrink, trace::seconds};
+use crate::{Deciders, REPLAYED, SEEDS, generate, run, script::Script, shrink, trace::seconds};
 
 /// Returns the number in an environment variable.
 pub fn number(name: &str) -> Option<u64> {
@@ -39,7 +39,7 @@ fn play_seeds(from: u64, count: u64) -> Vec<(u64, String)> {
                     let mut script = generate::script(seed);
                     script.units = units.unwrap_or(script.units);
                     let outcome = std::panic::catch_unwind(|| {
-                        life::play(&script, Deciders::real(), false, until)
+                        run::play(&script, Deciders::real(), false, until)
                     });
                     match outcome {
                         Ok(outcome) => {
@@ -99,11 +99,11 @@ fn seeds_keep_every_promise() {
 /// Runs one script and prints everything that happens. If a guarantee is violated, it reduces the script first.
 fn explain(script: &Script) {
     let mut script = script.clone();
-    let first = life::play(&script, Deciders::real(), false, 0);
+    let first = run::play(&script, Deciders::real(), false, 0);
     if !first.violations.is_empty() && number("SIMULATE_KEEP").is_none() {
         script = shrink::shrink(&script, Deciders::real()).0;
     }
-    let outcome = life::play(&script, Deciders::real(), true, 0);
+    let outcome = run::play(&script, Deciders::real(), true, 0);
     for line in &outcome.text {
         println!("{line}");
     }
@@ -123,8 +123,8 @@ fn explain(script: &Script) {
 fn a_seed_repeats_exactly() {
     for seed in 1..=REPLAYED {
         let script = generate::script(seed);
-        let once = life::play(&script, Deciders::real(), false, 0);
-        let again = life::play(&script, Deciders::real(), true, 0);
+        let once = run::play(&script, Deciders::real(), false, 0);
+        let again = run::play(&script, Deciders::real(), true, 0);
         assert_eq!(
             (once.digest, once.ended_at, once.writes),
             (again.digest, again.ended_at, again.writes),

@@ -1,15 +1,15 @@
 //! Reduces a failing script to a short one.
 
-use crate::{Deciders, life, script::Script};
+use crate::{Deciders, run, script::Script};
 use testkit::models::Millis;
 
 /// Maximum number of runs for one reduction.
-const LIVES_MAX: usize = 400;
+const RUNS_MAX: usize = 400;
 
 /// Returns the first oracle that reports a violation, if any, and the violation.
 fn fails(script: &Script, deciders: Deciders) -> Option<(&'static str, String)> {
     let script = script.clone();
-    let played = std::panic::catch_unwind(|| life::play(&script, deciders, false, 0));
+    let played = std::panic::catch_unwind(|| run::play(&script, deciders, false, 0));
     match played {
         Ok(outcome) => outcome
             .violations
@@ -26,12 +26,12 @@ pub fn shrink(script: &Script, deciders: Deciders) -> (Script, String) {
     let Some((oracle, mut what)) = fails(&best, deciders) else {
         return (best, "it does not fail".to_owned());
     };
-    let mut lives = 0;
+    let mut runs = 0;
     loop {
         let mut improved = false;
         for candidate in candidates(&best) {
-            lives += 1;
-            if lives > LIVES_MAX {
+            runs += 1;
+            if runs > RUNS_MAX {
                 return (best, format!("{oracle}: {what}"));
             }
             if let Some((broken, how)) = fails(&candidate, deciders)

@@ -15,10 +15,10 @@ use tokio::{
 };
 
 use crate::{
+    injected::Wrong,
     juju::Juju,
     machine::{Machine, Shelved},
     oracles::Oracles,
-    planted::Wrong,
     script::Script,
     trace::Trace,
 };

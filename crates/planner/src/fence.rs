@@ -20,7 +20,7 @@ use crate::limits::{
 
 /// One observation of the local server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Look {
+pub struct Sample {
     /// Whether it is a primary.
     pub primary: bool,
     /// Its `min-replicas-to-write`.
@@ -96,7 +96,7 @@ pub fn summarize(opinions: &[Opinion]) -> Summary {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// Observe the server again after a pause.
-    Look,
+    Continue,
     /// Ask the Sentinels, then call [`Guard::heard`].
     Ask,
 }
@@ -152,10 +152,10 @@ impl Guard {
 
     /// Decides after an observation of the server; `usual` is the regular value for a server whose fence is already
     /// engaged.
-    pub fn look(&mut self, now: Duration, look: Look, usual: u64) -> Next {
+    pub fn observe(&mut self, now: Duration, sample: Sample, usual: u64) -> Next {
         let replaced = std::mem::take(&mut self.replaced);
-        let is_engaged_here = look.setting == FENCE_ENGAGED;
-        if !look.primary {
+        let is_engaged_here = sample.setting == FENCE_ENGAGED;
+        if !sample.primary {
             let fence = match self.phase {
                 Phase::Engaged(engaged) => engaged.fence,
                 Phase::Lifting(fence) => fence,
@@ -165,7 +165,7 @@ impl Guard {
             if is_engaged_here {
                 self.phase = Phase::Lifting(fence);
             }
-            return Next::Look;
+            return Next::Continue;
         }
         if is_engaged_here {
             let mut engaged = match self.phase {
@@ -173,30 +173,30 @@ impl Guard {
                 Phase::Lifting(fence) => Engaged::new(fence),
                 Phase::Free { .. } | Phase::Engaging => Engaged::new(self.fence.unwrap_or(usual)),
             };
-            let met = look.good >= engaged.fence;
+            let met = sample.good >= engaged.fence;
             if met {
                 engaged.met_since.get_or_insert(now);
             } else {
                 engaged = Engaged::new(engaged.fence);
             }
             self.phase = Phase::Engaged(engaged);
-            return if met { Next::Ask } else { Next::Look };
+            return if met { Next::Ask } else { Next::Continue };
         }
         // Someone else has disabled writes for another reason.
         let closed_for_good =
-            usize::try_from(look.setting).map_or(true, |fence| fence >= REPLICAS_MAX);
-        if look.setting == 0 || closed_for_good {
+            usize::try_from(sample.setting).map_or(true, |fence| fence >= REPLICAS_MAX);
+        if sample.setting == 0 || closed_for_good {
             *self = Self::default();
-            return Next::Look;
+            return Next::Continue;
         }
-        self.fence = Some(look.setting);
+        self.fence = Some(sample.setting);
         let closed_since = match self.phase {
             // The server has not applied the order yet.
-            Phase::Engaging => return Next::Look,
+            Phase::Engaging => return Next::Continue,
             Phase::Free { closed_since } => closed_since,
             Phase::Engaged(_) | Phase::Lifting(_) => None,
         };
-        let missing = look.good < look.setting;
+        let missing = sample.good < sample.setting;
         let closed_since = missing.then(|| closed_since.unwrap_or(now));
         let closed_for = closed_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         self.phase = if replaced || closed_for >= FENCE_CLOSED_FOR {
@@ -204,7 +204,7 @@ impl Guard {
         } else {
             Phase::Free { closed_since }
         };
-        Next::Look
+        Next::Continue
     }
 
     /// Decides when the server has not answered for `silent_for`, or the machine was frozen for that time.
@@ -366,7 +366,7 @@ mod tests {
                 _ => {
                     answered = now;
                     let (good, setting) = server[1..].split_once('/').unwrap();
-                    let look = Look {
+                    let sample = Sample {
                         primary: server.starts_with('p'),
                         setting: if setting == "H" {
                             FENCE_ENGAGED
@@ -375,7 +375,7 @@ mod tests {
                         },
                         good: good.parse().unwrap(),
                     };
-                    if guard.look(now, look, 1) == Next::Ask {
+                    if guard.observe(now, sample, 1) == Next::Ask {
                         guard.heard(now, &opinions(said));
                     }
                 }

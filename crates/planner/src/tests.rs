@@ -1102,7 +1102,7 @@ fn a_unit_that_joined_after_the_databags_were_read_is_not_pruned() {
     }
     // The unknown peer may have joined a moment ago, or be a member at a new address. If it answers, it would announce
     // itself again anyway.
-    for (stranger_is_down, address, expected) in [
+    for (unknown_is_down, address, expected) in [
         (true, true, "act: take the membership lease"),
         (false, true, "done"),
         (true, false, "act: take the membership lease"),
@@ -1118,7 +1118,7 @@ fn a_unit_that_joined_after_the_databags_were_read_is_not_pruned() {
             {
                 let known = monitor.others.iter_mut().chain(&mut monitor.replicas);
                 for it in known.filter(|it| it.host == "10.0.0.3") {
-                    it.down = stranger_is_down;
+                    it.down = unknown_is_down;
                 }
             }
         }
@@ -1128,7 +1128,7 @@ fn a_unit_that_joined_after_the_databags_were_read_is_not_pruned() {
         assert_eq!(
             show(&plan(&observation)),
             expected,
-            "down {stranger_is_down}, address {address}"
+            "down {unknown_is_down}, address {address}"
         );
     }
 }

@@ -36,7 +36,7 @@ pub const SENTINEL_PORT: u16 = 26379;
 /// Timeout for one `juju-local` command. The tests wait for conditions themselves.
 const COMMAND: Duration = Duration::from_secs(120);
 /// Interval at which conditions are checked.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(100);
 /// Timeout for an answer of a server or Sentinel.
 const ANSWER: Duration = Duration::from_secs(2);
 
@@ -544,7 +544,7 @@ impl Model {
                         self.describe()
                     )
                 }
-                Err(_) => thread::sleep(LOOK),
+                Err(_) => thread::sleep(POLL),
             }
         }
     }

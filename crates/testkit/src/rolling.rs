@@ -19,7 +19,7 @@ use super::{
 use crate::programs::newest_valkey;
 
 /// Interval at which each server is queried.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 
 /// Text in a replica's log when it starts a full synchronisation.
 pub const WHOLE_COPY: &str = "Full resync from primary";
@@ -196,7 +196,7 @@ fn watch(model: &Model, done: &AtomicBool) -> Story {
         if ends {
             return story;
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL);
     }
 }
 

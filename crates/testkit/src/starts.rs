@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Interval at which new servers are detected.
-const LOOK: Duration = Duration::from_millis(40);
+const POLL: Duration = Duration::from_millis(40);
 
 /// Runs `body` and observes which servers start meanwhile.
 ///
@@ -54,7 +54,7 @@ fn watch(model: &Model, done: &AtomicBool) -> Vec<String> {
             }
         }
         members.extend(fresh);
-        thread::sleep(LOOK);
+        thread::sleep(POLL);
     }
     violations
 }

@@ -530,7 +530,7 @@ impl SentinelClient {
     ///
     /// Any [`ValkeyError`].
     pub async fn has_peer_at(&self, host: &str) -> Result<bool, ValkeyError> {
-        // The models have no lists of connections, and no strangers.
+        // The models have no lists of connections, and no unknown peers.
         #[cfg(feature = "simulation")]
         if crate::simulation::is_on() {
             return Ok(true);

@@ -129,7 +129,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Makes an empty world; equal seeds give equal lives.
+    /// Makes an empty world; equal seeds give equal runs.
     pub fn new(timings: Timings, seed: u64) -> Self {
         Self {
             timings,
@@ -629,7 +629,7 @@ impl Cluster {
         }
         self.stir_all();
         let server = &self.hosts[host].server;
-        // Until the log is written anew after a copy, the disk holds the one from before.
+        // Until the log is written again after a copy, the disk holds the one from before.
         let settled = !server.is_loading()
             && server.log_busy_until <= self.now
             && !self.hosts[host].full_disk;

@@ -86,7 +86,7 @@ impl Histories {
         self.push(Some(from), from.offset, id)
     }
 
-    /// Goes on from `from` under a new replication id, counting from anew.
+    /// Goes on from `from` under a new replication id, counting from the start.
     pub fn reload(&mut self, from: Data, id: u64) -> Data {
         self.push(Some(from), 0, id)
     }
@@ -104,7 +104,7 @@ impl Histories {
     /// Adds to a branch at its end.
     pub fn append(&mut self, at: Data, now: Millis, bytes: u64, event: Event) -> Data {
         let history = &mut self.all[at.branch];
-        debug_assert!(
+        assert!(
             history.end == at.offset,
             "only the newest server of a history extends it"
         );

@@ -333,7 +333,7 @@ impl Cluster {
         }
     }
 
-    /// Begins anew with another primary; the old one is kept as a replica.
+    /// Begins again with another primary; the old one is kept as a replica.
     pub(super) fn move_to(&mut self, host: Host, sentinel: &mut Sentinel, primary: Addr) {
         let now = self.now;
         let Some(group) = &mut sentinel.group else {

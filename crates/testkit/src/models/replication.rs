@@ -11,8 +11,8 @@ const PING_BYTES: u64 = 14;
 /// Time from a command to follow to the first question to the primary.
 const DIAL: Millis = 10;
 
-/// Least time in which a replica writes its log anew after a copy.
-pub const LOG_ANEW: Millis = 200;
+/// Least time in which a replica writes its log again after a copy.
+pub const LOG_REWRITE: Millis = 200;
 
 /// Pause between two looks at something that has to change soon.
 const SOON: Millis = 100;
@@ -111,7 +111,7 @@ impl Cluster {
         )
     }
 
-    /// Finds out anew which links carry data, and lets everybody look.
+    /// Finds out again which links carry data, and lets everybody look.
     pub(super) fn relink(&mut self) {
         for host in 0..self.hosts.len() {
             for index in 0..self.hosts[host].server.attached.len() {
@@ -575,7 +575,7 @@ impl Cluster {
                 .any(|replica| replica.host == host);
         let server = &mut self.hosts[host].server;
         server.data = copy;
-        server.log_busy_until = now + LOG_ANEW + load;
+        server.log_busy_until = now + LOG_REWRITE + load;
         server.earlier = None;
         server.backlog_from = Some(copy.offset + 1);
         if let Some(follow) = &mut server.follow {

@@ -71,7 +71,7 @@ pub struct Server {
     pub queued_promotion: bool,
     /// When it added a ping to its stream last.
     pub pinged_at: Millis,
-    /// Until when it writes its log anew after a copy, and refuses to stop.
+    /// Until when it writes its log again after a copy, and refuses to stop.
     pub log_busy_until: Millis,
     /// Replicas that went on where they were, and copies that it gave, since its start.
     pub gave: (u64, u64),
@@ -294,7 +294,7 @@ impl Server {
         u64::try_from(good.count()).unwrap_or(u64::MAX)
     }
 
-    /// Counts the replicas anew with the next question, as is done when one comes or goes.
+    /// Counts the replicas again with the next question, as is done when one comes or goes.
     pub const fn recount(&mut self, now: Millis) {
         if self.frozen_at.is_none() {
             self.counted_at = now;

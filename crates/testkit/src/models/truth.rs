@@ -131,7 +131,7 @@ impl Cluster {
         self.hosts[self.host(name)].server.gave
     }
 
-    /// Returns a number over the whole state, equal for equal lives.
+    /// Returns a number over the whole state, equal for equal runs.
     pub fn digest(&self) -> u64 {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         let mut add = |number: u64| hash = (hash ^ number).wrapping_mul(0x0100_0000_01b3);

@@ -7,7 +7,7 @@ use super::cluster::Cluster;
 use super::server::{Host, Queued};
 
 /// Longest pause between two looks at whether a command can be carried out by now.
-const LOOK: Millis = 100;
+const POLL: Millis = 100;
 
 /// A command that somebody waits for.
 #[derive(Debug, Clone)]
@@ -41,7 +41,7 @@ impl Cluster {
     /// Lets a command wait on a server that works.
     pub(super) fn wait_on(&mut self, host: Host, open: Open) {
         let until = open.wait.begun.map_or(Millis::MAX, |(until, _)| until);
-        self.wake_server(host, until.min(self.now + LOOK).max(self.now + 1));
+        self.wake_server(host, until.min(self.now + POLL).max(self.now + 1));
         self.hosts[host].server.open.push(open);
     }
 

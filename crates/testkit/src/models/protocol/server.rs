@@ -220,7 +220,7 @@ impl Cluster {
                     let begins = wanted && !server.append_only;
                     server.append_only = wanted;
                     if begins {
-                        server.log_busy_until = now + super::super::replication::LOG_ANEW + load;
+                        server.log_busy_until = now + super::super::replication::LOG_REWRITE + load;
                         let data = server.data;
                         self.hosts[host].disk.log = Some(data);
                         self.replace_files(host);

@@ -9,11 +9,11 @@ use tokio::{runtime::Builder, task::LocalSet};
 use crate::{
     clients::{self, CLIENT_HOST},
     faults,
+    injected::{Decisions, Wrong},
     juju::{self, Juju, Life},
     machine,
     oracles::{self, Oracles, Violation},
     person,
-    planted::{Decisions, Wrong},
     script::Script,
     trace::Trace,
     world::{Ctx, World},

@@ -1,6 +1,6 @@
 //! Wrong versions of decisions, as a careless change could introduce them. The simulation must find each of them.
 //!
-//! `scripts/simulate --planted NAME` has found the scripts: it searches for seeds that fail with the wrong version, and
+//! `scripts/simulate --injected NAME` has found the scripts: it searches for seeds that fail with the wrong version, and
 //! reduces them. Each script must violate a guarantee that is named here, and none with the charm's own decisions.
 
 use std::{
@@ -27,8 +27,9 @@ use testkit::models::{SentinelCommand, ServerCommand, protocol};
 use valkey::{Endpoint, simulation::Reply};
 
 use crate::{
-    generate, life, machine, oracles,
+    generate, machine, oracles,
     process::{Process, Role},
+    run,
     script::Script,
     shrink,
     world::Ctx,
@@ -173,7 +174,7 @@ fn free_lease(process: &Process, to: &Endpoint, take: &[&[u8]]) {
 }
 
 /// A wrong version of a decision.
-pub struct Planted {
+pub struct Injected {
     /// What is wrong.
     pub name: &'static str,
     /// Returns the charm with this fault.
@@ -185,8 +186,8 @@ pub struct Planted {
 }
 
 /// All wrong versions.
-pub const PLANTED: &[Planted] = &[
-    Planted {
+pub const INJECTED: &[Injected] = &[
+    Injected {
         name: "grants the rolling-ops lock twice",
         wrong: || Wrong {
             duties: two_locks,
@@ -196,16 +197,16 @@ pub const PLANTED: &[Planted] = &[
             60000 add-unit
             60000 add-unit
             60000 add-unit",
-        breaks: &["turn"],
+        breaks: &["lock"],
     },
-    Planted {
+    Injected {
         name: "raises the quorum before the new Sentinel is known",
         wrong: || with_plan(early_quorum),
         script: "seed=1 units=3 juju=3.6
             10000 add-unit",
         breaks: &["quorum"],
     },
-    Planted {
+    Injected {
         name: "resets all Sentinels at once",
         wrong: || Wrong {
             commands: Commands::ResetAll,
@@ -216,7 +217,7 @@ pub const PLANTED: &[Planted] = &[
             90000 remove-unit 1",
         breaks: &["reset"],
     },
-    Planted {
+    Injected {
         name: "takes the lease from another holder",
         wrong: || Wrong {
             commands: Commands::StealLease,
@@ -227,13 +228,13 @@ pub const PLANTED: &[Planted] = &[
             60000 remove-unit 1",
         breaks: &["lease"],
     },
-    Planted {
+    Injected {
         name: "treats a unit as a member before the Sentinels know it",
         wrong: || with_plan(joined_early),
         script: "seed=4 units=3 juju=3.6",
         breaks: &["joined"],
     },
-    Planted {
+    Injected {
         name: "switches over to a unit that is also departing",
         wrong: || with_plan(to_a_departing_unit),
         script: "seed=2 units=3 juju=3.6
@@ -241,7 +242,7 @@ pub const PLANTED: &[Planted] = &[
             60000 remove-unit 1",
         breaks: &["permit"],
     },
-    Planted {
+    Injected {
         name: "skips the pre-start check",
         wrong: || Wrong {
             plan_start: no_pre_start,
@@ -251,14 +252,14 @@ pub const PLANTED: &[Planted] = &[
             60000 lose-disk 0 1000",
         breaks: &["O7"],
     },
-    Planted {
+    Injected {
         name: "never sets the write fence",
         wrong: || with_plan(no_fence),
         script: "seed=1 units=3 juju=3.6
             60000 cut-off 0 20000",
         breaks: &["unsettled", "O1", "O2"],
     },
-    Planted {
+    Injected {
         name: "doesn't lower the write fence when it departs",
         wrong: || with_plan(late_fence),
         script: "seed=1 units=3 juju=3.6
@@ -267,7 +268,7 @@ pub const PLANTED: &[Planted] = &[
             60000 remove-unit 1",
         breaks: &["O5"],
     },
-    Planted {
+    Injected {
         name: "promotes without pausing writes",
         wrong: || Wrong {
             commands: Commands::BlindSwitchover,
@@ -277,7 +278,7 @@ pub const PLANTED: &[Planted] = &[
             60000 remove-unit 0",
         breaks: &["O1", "O6"],
     },
-    Planted {
+    Injected {
         name: "counts only the units that answer",
         wrong: || Wrong {
             plan: |seen| planner::plan(&living(seen)),
@@ -288,14 +289,14 @@ pub const PLANTED: &[Planted] = &[
             60000 cut-off 0 30000",
         breaks: &["O1"],
     },
-    Planted {
+    Injected {
         name: "departs without a switchover",
         wrong: || with_plan(leaves_at_once),
         script: "seed=2 units=3 juju=3.6
             60000 remove-unit 0",
         breaks: &["O5"],
     },
-    Planted {
+    Injected {
         name: "removes the last copy of the data",
         wrong: || Wrong {
             plan: last_copy_leaves,
@@ -517,8 +518,8 @@ fn last_copy_leaves(seen: &Observation) -> Plan {
 
 /// Searches for a run in which a wrong version does harm, and reduces its script.
 pub fn search(name: &str, from: u64, count: u64) {
-    let planted = PLANTED.iter().find(|planted| planted.name == name);
-    let planted = planted.unwrap_or_else(|| panic!("there is no injected fault {name:?}"));
+    let injected = INJECTED.iter().find(|injected| injected.name == name);
+    let injected = injected.unwrap_or_else(|| panic!("there is no injected fault {name:?}"));
     for seed in from..from + count {
         // A given script is run with different seeds.
         let script = match std::env::var("SIMULATE_SCRIPT") {
@@ -531,15 +532,15 @@ pub fn search(name: &str, from: u64, count: u64) {
             }
             Err(_) => generate::script(seed),
         };
-        let wrong = (planted.wrong)();
+        let wrong = (injected.wrong)();
         if crate::number("SIMULATE_KEEP").is_some() {
-            let outcome = life::play(&script, wrong, true, 0);
+            let outcome = run::play(&script, wrong, true, 0);
             println!("{}\n{:?}", outcome.text.join("\n"), outcome.violations);
             return;
         }
-        let found = life::play(&script, wrong, false, 0).violations;
+        let found = run::play(&script, wrong, false, 0).violations;
         if !found.is_empty()
-            && life::play(&script, Wrong::real(), false, 0)
+            && run::play(&script, Wrong::real(), false, 0)
                 .violations
                 .is_empty()
         {
@@ -552,15 +553,15 @@ pub fn search(name: &str, from: u64, count: u64) {
 }
 
 #[test]
-fn every_planted_fault_is_found() {
-    if let Ok(name) = std::env::var("SIMULATE_PLANTED") {
+fn every_injected_fault_is_found() {
+    if let Ok(name) = std::env::var("SIMULATE_INJECTED") {
         let number = |name: &str, or| crate::number(name).unwrap_or(or);
-        for planted in PLANTED
+        for injected in INJECTED
             .iter()
-            .filter(|planted| name == "all" || name == planted.name)
+            .filter(|injected| name == "all" || name == injected.name)
         {
             search(
-                planted.name,
+                injected.name,
                 number("SIMULATE_FROM", 1),
                 number("SIMULATE_SEEDS", 300),
             );
@@ -572,13 +573,13 @@ fn every_planted_fault_is_found() {
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(2, usize::from) {
             scope.spawn(|| {
-                while let Some(planted) = PLANTED.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    match planted.found() {
-                        Ok(how) => println!("{}: {how}", planted.name),
+                while let Some(injected) = INJECTED.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    match injected.found() {
+                        Ok(how) => println!("{}: {how}", injected.name),
                         Err(why) => missed
                             .lock()
                             .unwrap()
-                            .push(format!("{}: {why}", planted.name)),
+                            .push(format!("{}: {why}", injected.name)),
                     }
                 }
             });
@@ -588,16 +589,16 @@ fn every_planted_fault_is_found() {
     assert!(missed.is_empty(), "{}", missed.join("\n"));
 }
 
-impl Planted {
+impl Injected {
     /// Runs the script with the fault and without it. Returns how the fault was found.
     fn found(&self) -> Result<String, String> {
         let script: Script = self.script.parse().unwrap();
-        let wrong = life::play(&script, (self.wrong)(), false, 0).violations;
+        let wrong = run::play(&script, (self.wrong)(), false, 0).violations;
         let violation = wrong.first().ok_or("not found")?;
         if !self.breaks.contains(&violation.oracle) {
             return Err(format!("found by {violation:?}"));
         }
-        let right = life::play(&script, Wrong::real(), false, 0).violations;
+        let right = run::play(&script, Wrong::real(), false, 0).violations;
         if let Some(violation) = right.first() {
             return Err(format!("the charm itself fails, {violation:?}\n{script}"));
         }
