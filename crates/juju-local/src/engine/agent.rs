@@ -85,6 +85,7 @@ fn live(engine: &Arc<Engine>, name: &str) {
             next => {
                 drop(state);
                 step(engine, name, next);
+                super::reboot::note_workload(engine, name);
             }
         }
     }

@@ -329,6 +329,8 @@ pub fn add_unit(
         destroy_storage: false,
         state: Machine::Up,
         boot: 0,
+        process: None,
+        rebooting_since: None,
         cut: false,
         left_storage: BTreeSet::new(),
         workload: Status::now(

@@ -214,6 +214,9 @@ pub fn finish(engine: &Engine, state: &mut State, name: &str, hook: &Hook, hash:
         return;
     };
     resolver::commit(&mut unit.local, hook, hash);
+    if hook.kind == Kind::Start {
+        unit.rebooting_since = None;
+    }
     if hook.kind == Kind::ConfigChanged && std::mem::take(&mut unit.told.twice) {
         unit.local.settings_hash.clear();
     }

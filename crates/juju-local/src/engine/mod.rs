@@ -11,6 +11,7 @@
 //! | `tools` | implementation of the hook tools |
 //! | `commit` | applies the changes of a hook, all or none |
 //! | `clock` | leases, removals and timers |
+//! | `reboot` | units that lost their processes while no engine ran |
 //! | `removal` | removal of units, applications, relations and storage |
 //! | `hook` | hooks and their names |
 //! | `secrets`, `secret_uri` | owners, readers and revisions of secrets, and their names |
@@ -41,6 +42,7 @@ mod other_models;
 mod paths;
 pub mod pods;
 mod processes;
+mod reboot;
 mod relations;
 mod remote;
 mod removal;
@@ -170,6 +172,7 @@ fn open(paths: &Paths) -> Result<(Model, Option<std::net::TcpListener>)> {
 /// Takes over from an engine that has ended. The hooks and tasks that it was running count as failed.
 fn recover(engine: &Arc<Engine>) -> Result<()> {
     let mut state = engine.lock();
+    reboot::recover(engine, &mut state);
     let names: Vec<String> = state.model.units.keys().cloned().collect();
     for name in names {
         let running: Vec<_> = state

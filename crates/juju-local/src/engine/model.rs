@@ -149,6 +149,9 @@ pub struct Model {
     /// State directories of the models that consume from this one or are consumed here, by UUID.
     #[serde(default)]
     pub others: BTreeMap<String, PathBuf>,
+    /// The boot of this machine in which the last engine ran.
+    #[serde(default)]
+    pub host_boot: Option<String>,
 }
 
 /// Settings of the model; all times in seconds.
@@ -337,6 +340,12 @@ pub struct Unit {
     pub state: Machine,
     /// Counts the machine's reboots and kills. Work that began under an earlier count is void.
     pub boot: u64,
+    /// A process that its charm has left running, and the time at which that started, in clock ticks.
+    #[serde(default)]
+    pub process: Option<(u32, u64)>,
+    /// When an engine found all its processes gone. Its status is outdated until `start` has run.
+    #[serde(default)]
+    pub rebooting_since: Option<Timestamp>,
     /// Whether the traffic of its address is dropped.
     pub cut: bool,
     /// Storage that it had: processes may still work there.
@@ -595,6 +604,7 @@ impl Model {
             offers: BTreeMap::new(),
             saas: BTreeMap::new(),
             others: BTreeMap::new(),
+            host_boot: None,
         }
     }
 

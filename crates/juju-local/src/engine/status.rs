@@ -46,9 +46,24 @@ fn text(status: &Status) -> StatusText {
     }
 }
 
+/// Writes a status that a charm has set. An `active` from before a reboot is replaced, because nothing runs yet.
+fn unless_outdated(status: &Status, rebooting_since: Option<Timestamp>) -> StatusText {
+    match rebooting_since {
+        Some(since) if status.current == "active" && status.since < since => text(&Status {
+            since,
+            ..Status::now("maintenance", "starting after a reboot")
+        }),
+        _ => text(status),
+    }
+}
+
 /// Returns what is shown of a unit's two statuses.
 fn shown(model: &Model, unit: &Unit) -> (StatusText, StatusText) {
-    let (mut workload, mut agent) = (text(&unit.workload), text(&unit.agent));
+    let mut workload = unless_outdated(&unit.workload, unit.rebooting_since);
+    let mut agent = text(&unit.agent);
+    if unit.rebooting_since.is_some() && agent.current == "idle" {
+        "rebooting".clone_into(&mut agent.current);
+    }
     if unit.agent.current == "error" {
         workload = text(&unit.agent);
         "idle".clone_into(&mut agent.current);
@@ -213,8 +228,12 @@ fn application(model: &Model, name: &str, app: &Application) -> ApplicationRepor
         .into_iter()
         .map(|one| (one.name.clone(), unit(model, one)))
         .collect();
+    let rebooting = model
+        .units_of(name)
+        .into_iter()
+        .filter_map(|unit| unit.rebooting_since);
     let status = match &app.status {
-        Some(status) => text(status),
+        Some(status) => unless_outdated(status, rebooting.max()),
         None => derived(&units, app),
     };
     // Units of a subordinate application are shown with their principals.

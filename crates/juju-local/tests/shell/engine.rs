@@ -150,3 +150,53 @@ fn a_unit_whose_machine_disappeared_can_only_be_removed_by_force() {
     local.ok(&["remove-unit", "app/1", "--force", "--no-wait", "--wait=60s"]);
     local.until_gone("app/1");
 }
+
+#[test]
+fn units_that_lost_their_processes_with_the_engine_are_not_active_until_they_have_started() {
+    let local = Local::deployed("4.0", 2);
+    let start = "setsid sleep 300 >/dev/null 2>&1 </dev/null & echo $!";
+    let workload = local.exec("app/0", start);
+    local.exec("app/1", start);
+    local.exec("app/leader", "status-set --application active");
+    local.settle();
+    local.on(
+        "all",
+        "start",
+        "while [ ! -e $SHELL_CHARM/gate ]; do sleep 0.05; done",
+    );
+    let starts = || {
+        ["app/0", "app/1"].map(|unit| {
+            local
+                .events(unit)
+                .iter()
+                .filter(|it| *it == "start")
+                .count()
+        })
+    };
+
+    local.ok(&["handle", "crash-engine"]);
+    testkit::hooks::kill(workload.trim().parse().unwrap());
+    local.until("the workload has ended", || !lives(&workload));
+    let app = &local.status()["applications"]["app"];
+    assert_eq!(app["application-status"]["current"], "maintenance");
+    assert_eq!(
+        app["units"]["app/0"]["workload-status"]["current"],
+        "maintenance"
+    );
+    assert_eq!(
+        app["units"]["app/1"]["workload-status"]["current"],
+        "active"
+    );
+    fs::write(local.notes().join("gate"), "").unwrap();
+    local.settle();
+    assert_eq!(starts(), [2, 1]);
+
+    // A reboot of this machine also concerns units without processes.
+    local.ok(&["handle", "crash-engine"]);
+    let path = local.state().join("model.json");
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+    let saved = fs::read_to_string(&path).unwrap();
+    fs::write(&path, saved.replace(boot.trim(), "earlier")).unwrap();
+    local.settle();
+    assert_eq!(starts(), [3, 2]);
+}
