@@ -98,6 +98,11 @@ pub fn run(root: &Path) -> Result<()> {
         .context("cannot lock the state directory; another engine runs there")?;
     let (model, _network) = open(&paths)?;
     let program = std::env::current_exe().context("cannot find the own program")?;
+    // Even on a full disk the engine has to start, so that it can destroy the model.
+    let program = paths.keep_program(&program).unwrap_or_else(|error| {
+        eprintln!("{error:#}");
+        program
+    });
     let engine = Arc::new(Engine::new(paths, program, model));
     recover(&engine)?;
     let listener = link::listen(&engine.paths.socket())?;

@@ -81,6 +81,28 @@ impl Paths {
         self.root.join("tools").join(tag(unit))
     }
 
+    /// Keeps the engine's program in the model, so that hook tools work when the original is deleted or rebuilt.
+    /// Returns its path there.
+    ///
+    /// # Errors
+    ///
+    /// If it can neither be linked nor copied.
+    pub fn keep_program(&self, program: &Path) -> Result<PathBuf> {
+        let tools = self.root.join("tools");
+        let (kept, fresh) = (tools.join("juju-local"), tools.join("juju-local.new"));
+        let _ = fs::remove_file(&fresh);
+        // A hard link takes no space, and linkers replace a file instead of writing to it.
+        let placed = fs::create_dir_all(&tools)
+            .and_then(|()| {
+                fs::hard_link(program, &fresh).or_else(|_| fs::copy(program, &fresh).map(drop))
+            })
+            .and_then(|()| fs::rename(&fresh, &kept));
+        // It remains after a failure, and if both names were the same file already.
+        let _ = fs::remove_file(&fresh);
+        placed.with_context(|| format!("cannot keep the hook tools in {}", tools.display()))?;
+        Ok(kept)
+    }
+
     /// Directory of a storage instance.
     #[must_use]
     pub fn storage(&self, id: &str) -> PathBuf {

@@ -1,8 +1,9 @@
 //! Crashes of the engine, and machines that hang, disappear and reboot.
 
 use std::fs;
+use std::process::Command;
 
-use super::local::Local;
+use super::local::{Local, finish, install};
 
 /// Returns whether a process runs. A zombie does not count.
 fn lives(pid: &str) -> bool {
@@ -199,4 +200,20 @@ fn units_that_lost_their_processes_with_the_engine_are_not_active_until_they_hav
     fs::write(&path, saved.replace(boot.trim(), "earlier")).unwrap();
     local.settle();
     assert_eq!(starts(), [3, 2]);
+}
+
+#[test]
+fn hook_tools_work_when_the_program_that_started_the_engine_is_deleted() {
+    let local = Local::deployed("4.0", 1);
+    local.ok(&["handle", "crash-engine"]);
+    let program = local.scratch().join("target/juju-local");
+    install(&program);
+    let ended = finish(
+        Command::new(&program)
+            .args(["status", "--state"])
+            .arg(local.state()),
+    );
+    assert!(ended.status.success(), "{}", ended.stderr);
+    fs::remove_file(program).unwrap();
+    assert_eq!(local.exec("app/0", "config-get count"), "3\n");
 }

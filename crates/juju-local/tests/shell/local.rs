@@ -284,6 +284,17 @@ pub fn charm(name: &str) -> PathBuf {
         .join(name)
 }
 
+/// Puts a copy of `juju-local` at a path.
+pub fn install(at: &Path) {
+    // Another process writes it: children of this one would inherit the open file and keep it busy.
+    let ended = finish(
+        Command::new("install")
+            .args(["-D", env!("CARGO_BIN_EXE_juju-local")])
+            .arg(at),
+    );
+    assert!(ended.status.success(), "{}", ended.stderr);
+}
+
 /// Returns a unit's tag.
 pub fn tag(unit: &str) -> String {
     format!("unit-{}", unit.replace('/', "-"))

@@ -240,7 +240,7 @@ impl Pod {
     /// If it cannot be started, or the pod is gone.
     pub fn start(&self, engine_program: &Path, container: &str) -> Result<()> {
         let record = self.record().context("the pod is gone")?;
-        let view = self.view(engine_program, container, record.address)?;
+        let view = self.view(container, record.address)?;
         let _ = fs::remove_file(self.note(container));
         let spec = self.specify(container, &Inside::Container(Box::new(view)))?;
         let mut command = Command::new(program("nsenter")?);

@@ -14,12 +14,7 @@ use super::{CHARM, PATH, Pod, words};
 
 impl Pod {
     /// Says what a container sees and runs.
-    pub(super) fn view(
-        &self,
-        engine_program: &Path,
-        container: &str,
-        address: Ipv4Addr,
-    ) -> Result<View> {
+    pub(super) fn view(&self, container: &str, address: Ipv4Addr) -> Result<View> {
         let facts = self
             .containers
             .get(container)
@@ -64,7 +59,7 @@ impl Pod {
             view.shown.push((account.clone(), to, true));
         }
         if container == CHARM {
-            self.charm_view(engine_program, &mut view);
+            self.charm_view(&mut view);
         } else {
             view.hidden.push(self.state.clone());
             view.shown
@@ -82,15 +77,14 @@ impl Pod {
     }
 
     /// Adds what only the charm container sees.
-    fn charm_view(&self, engine_program: &Path, view: &mut View) {
+    fn charm_view(&self, view: &mut View) {
         // The charm container sees the charm's files, the tools and the agent's
         // socket, but not the rest of the model's directory.
-        let same = |path: &Path, read_only| (path.to_path_buf(), path.to_path_buf(), read_only);
+        let same = |path: &Path| (path.to_path_buf(), path.to_path_buf(), false);
         let containers = self.folder.join("containers");
-        view.shown.push(same(&self.state, false));
-        view.shown.push(same(engine_program, true));
+        view.shown.push(same(&self.state));
         view.shown
-            .extend(self.host_paths.iter().map(|path| same(path, false)));
+            .extend(self.host_paths.iter().map(|path| same(path)));
         view.hidden_within
             .extend(["storage", "pods", "secrets"].map(|name| self.state.join(name)));
         view.shown
