@@ -350,7 +350,7 @@ fn clear(folder: &Path) {
             let _ = Command::new(folder.join("juju-local"))
                 .arg("--state")
                 .arg(state.path())
-                .arg("destroy")
+                .args(["destroy", "--no-prompt"])
                 .stdin(Stdio::null())
                 .output();
         }

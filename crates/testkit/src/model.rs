@@ -586,7 +586,12 @@ impl Drop for Model {
             eprintln!("kept: juju-local --state {}", self.state.path().display());
             return;
         }
-        match run_bounded(&self.program, self.state.path(), &["destroy"], COMMAND) {
+        match run_bounded(
+            &self.program,
+            self.state.path(),
+            &["destroy", "--no-prompt"],
+            COMMAND,
+        ) {
             Ok(printed) if printed.status.success() => {}
             Ok(printed) => eprintln!("cannot destroy the model: {}", printed.stderr),
             Err(error) => eprintln!("cannot destroy the model: {error}"),

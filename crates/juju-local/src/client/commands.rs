@@ -1,6 +1,7 @@
 //! Commands that send one request to the engine and print little.
 
 use std::fmt::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -410,8 +411,8 @@ fn crash_engine(model: &Model) -> Done {
 ///
 /// # Errors
 ///
-/// If the engine cannot end a process or remove a file.
-pub fn destroy(model: &Model) -> Done {
+/// If the user does not confirm it, or the engine cannot end a process or remove a file.
+pub fn destroy(model: &Model, no_prompt: bool) -> Done {
     if !model.exists() {
         output::note(&format!(
             "Nothing to destroy: there is no model in {}",
@@ -419,9 +420,33 @@ pub fn destroy(model: &Model) -> Done {
         ));
         return Ok(ExitCode::SUCCESS);
     }
+    if !no_prompt {
+        confirm_destroy(model)?;
+    }
     model.order(&Request::Destroy)?;
     until_stopped(model)?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn confirm_destroy(model: &Model) -> Result<()> {
+    let place = model.state().display();
+    if !std::io::stdin().is_terminal() {
+        bail!(
+            "cannot destroy the model in {place}: there is no terminal to confirm it; add --no-prompt"
+        );
+    }
+    output::note(&format!(
+        "This ends all applications of the model in {place} and deletes their data."
+    ));
+    write!(std::io::stderr(), "Continue [y/N]? ").context("cannot ask for confirmation")?;
+    let mut answer = String::new();
+    std::io::stdin()
+        .read_line(&mut answer)
+        .context("cannot read the confirmation")?;
+    if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+        bail!("not confirmed; the model is unchanged");
+    }
+    Ok(())
 }
 
 fn until_stopped(model: &Model) -> Result<()> {

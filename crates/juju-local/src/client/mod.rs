@@ -123,6 +123,6 @@ fn run(
         Command::DetachStorage { storage } => storage::detach(&model, &storage),
         Command::RemoveStorage { storage, force } => storage::remove(&model, &storage, force),
         Command::Handle { handle } => commands::handle(&model, handle),
-        Command::Destroy => commands::destroy(&model),
+        Command::Destroy { no_prompt } => commands::destroy(&model, no_prompt),
     }
 }

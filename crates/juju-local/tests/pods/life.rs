@@ -166,7 +166,7 @@ fn pods_outlive_the_engine_and_are_removed_completely() {
     assert_eq!(pods.within("app/1", "pgrep sleep"), pid);
     let found = pods.exec("app/0", "getent ahostsv4 app-1.app-endpoints | wc -l");
     assert_ne!(found.trim(), "0");
-    pods.ok(&["destroy"]);
+    pods.ok(&["destroy", "--no-prompt"]);
     assert_eq!(pods.processes(), Vec::<String>::new());
     // The kernel removes the devices of a deleted network with a delay.
     pods.until("only the loopback device is left", || {

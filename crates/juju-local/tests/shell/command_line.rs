@@ -5,7 +5,7 @@ use super::local::{Local, charm};
 #[test]
 fn commands_report_an_empty_model() {
     let local = Local::new("4.0");
-    local.ok(&["destroy"]);
+    local.ok(&["destroy", "--no-prompt"]);
     let ended = local.run(&["status"]);
     assert!(ended.status.success());
     assert!(ended.stdout.starts_with("Model "), "{}", ended.stdout);

@@ -156,7 +156,7 @@ fn machines_follow_their_units_and_handles() {
     local.until("its machine is ended", || {
         machines.calls().contains(&"down app/1".to_owned())
     });
-    local.ok(&["destroy"]);
+    local.ok(&["destroy", "--no-prompt"]);
     assert_eq!(
         machines.calls().last().map(String::as_str),
         Some("down app/0")

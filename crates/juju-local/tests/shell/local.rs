@@ -270,7 +270,7 @@ impl Local {
 
 impl Drop for Local {
     fn drop(&mut self) {
-        let ended = self.run(&["destroy"]);
+        let ended = self.run(&["destroy", "--no-prompt"]);
         // A second panic would hide the first.
         let told = ended.status.success() || std::thread::panicking();
         assert!(told, "cannot destroy the model: {}", ended.stderr);

@@ -17,3 +17,4 @@ mod other_models;
 mod secrets;
 mod subordinates;
 mod teardown;
+mod terminal;

@@ -28,7 +28,7 @@ fn check_destruction(offering: &Local, consuming: &Local, remote: &str) {
             .count()
             > 2
     });
-    consuming.ok(&["destroy"]);
+    consuming.ok(&["destroy", "--no-prompt"]);
     offering.until("the relation is gone again", || {
         let events = offering.since("app/0", before);
         events.contains(&format!("out-relation-broken {remote}"))

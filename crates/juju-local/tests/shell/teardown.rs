@@ -393,7 +393,7 @@ fn destroy_leaves_no_process_and_no_file() {
         "setsid sh -c 'trap \"\" TERM; while :; do sleep 1; done' >/dev/null 2>&1 </dev/null &",
     );
     assert!(!local.processes().is_empty());
-    local.ok(&["destroy"]);
+    local.ok(&["destroy", "--no-prompt"]);
     assert_eq!(local.processes(), Vec::<String>::new());
     assert!(
         !local.state().exists(),
@@ -401,7 +401,7 @@ fn destroy_leaves_no_process_and_no_file() {
         fs::read_dir(local.state()).map(|entries| entries.flatten().collect::<Vec<_>>())
     );
     // A second `destroy` is not an error, and the directory can be used again.
-    local.ok(&["destroy"]);
+    local.ok(&["destroy", "--no-prompt"]);
     local.deploy("app", 1);
     local.settle();
 }

@@ -241,7 +241,11 @@ pub enum Command {
     },
     /// End all processes and remove all files of the model
     #[command(alias = "destroy-model")]
-    Destroy,
+    Destroy {
+        /// Do not ask for confirmation
+        #[arg(long)]
+        no_prompt: bool,
+    },
     /// Run the engine in the foreground
     #[command(hide = true)]
     Engine,
