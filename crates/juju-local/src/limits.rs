@@ -211,3 +211,6 @@ pub const TAIL_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Most bytes of a file that the user names for configuration, parameters or a secret.
 pub const INPUT_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// Most characters of a clone's name in the name of its model, which is a part of paths and of the names of pods.
+pub const CLONE_NAME_MAX: usize = 20;

@@ -9,6 +9,7 @@ mod client;
 mod engine;
 mod hook_tools;
 mod limits;
+mod models;
 mod report;
 
 use std::path::PathBuf;

@@ -21,27 +21,6 @@ const SOCKET: &str = "engine.socket";
 /// Lines of the engine's log that are shown when it does not start.
 const LOG_LINES_SHOWN: usize = 10;
 
-/// Returns the absolute state directory: the given one, or the default below `$XDG_STATE_HOME` or `$HOME`.
-///
-/// # Errors
-///
-/// If none is given and neither variable is set.
-pub fn state_directory(given: Option<PathBuf>) -> Result<PathBuf> {
-    let from = |variable: &str, rest: &str| {
-        std::env::var_os(variable)
-            .filter(|value| !value.is_empty())
-            .map(|value| PathBuf::from(value).join(rest).join("juju-local/default"))
-    };
-    let state = given
-        .or_else(|| from("XDG_STATE_HOME", ""))
-        .or_else(|| from("HOME", ".local/state"))
-        .context(
-            "cannot tell where the model lies: give --state DIR, or set JUJU_LOCAL_STATE or HOME",
-        )?;
-    std::path::absolute(&state)
-        .with_context(|| format!("cannot use state directory {}", state.display()))
-}
-
 /// A model on this machine, identified by its state directory.
 pub struct Model {
     state: PathBuf,

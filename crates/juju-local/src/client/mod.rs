@@ -3,9 +3,10 @@
 //! | module | content |
 //! |---|---|
 //! | `arguments` | commands and flags |
-//! | `connect` | the state directory, the engine's socket, and the start of the engine |
+//! | `connect` | the engine's socket, and the start of the engine |
 //! | `commands` | commands that send one request and print little |
 //! | `tasks` | `run`, `exec`, operations and tasks |
+//! | `lists` | commands that print one table |
 //! | `offers` | offers and consumes endpoints across models |
 //! | `wait` | waiting for units, with progress |
 //! | `status`, `table` | the tables of `status` and their layout |
@@ -17,6 +18,7 @@ mod commands;
 mod connect;
 mod debug_log;
 mod input;
+mod lists;
 mod offers;
 mod output;
 #[cfg(test)]
@@ -66,7 +68,7 @@ fn run(
         inside(spec)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let state = connect::state_directory(arguments.state)?;
+    let state = crate::models::state_directory(arguments.state, arguments.model.as_deref())?;
     if matches!(arguments.command, Command::Engine) {
         engine(&state)?;
         return Ok(ExitCode::SUCCESS);
@@ -122,6 +124,7 @@ fn run(
         Command::AttachStorage { unit, storage } => storage::attach(&model, unit, &storage),
         Command::DetachStorage { storage } => storage::detach(&model, &storage),
         Command::RemoveStorage { storage, force } => storage::remove(&model, &storage, force),
+        Command::Models { format } => lists::models(&model, format),
         Command::Handle { handle } => commands::handle(&model, handle),
         Command::Destroy { no_prompt } => commands::destroy(&model, no_prompt),
     }

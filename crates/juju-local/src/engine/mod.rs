@@ -152,7 +152,7 @@ fn open(paths: &Paths) -> Result<(Model, Option<std::net::TcpListener>)> {
             entry.file_name().display()
         );
     }
-    let (network, listener) = network::reserve()?;
+    let (network, listener) = network::reserve(&paths.root)?;
     let hex = state::random_hex(32);
     let part = |from: usize, to: usize| hex.get(from..to).unwrap_or_default().to_owned();
     let uuid = format!(

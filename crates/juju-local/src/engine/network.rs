@@ -1,6 +1,7 @@
 //! Reserves a loopback network for each model, and disconnects single addresses for tests.
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
@@ -18,16 +19,29 @@ pub fn table(model: &Model, unit: &Unit) -> String {
 
 /// Takes a free network 127.a.b.0/24; it stays taken as long as the listener lives.
 ///
+/// The networks of the models next to `state` are not free, even while their engines don't run.
+///
 /// # Errors
 ///
 /// If no free network is found.
-pub fn reserve() -> Result<([u8; 2], TcpListener)> {
-    for _ in 0..NETWORK_TRIES {
-        let mut bytes = [0_u8; 2];
-        getrandom::fill(&mut bytes).context("cannot get random bytes")?;
+pub fn reserve(state: &Path) -> Result<([u8; 2], TcpListener)> {
+    reserve_from(state, || {
+        let [second, third, ..] = super::state::random().to_le_bytes();
         // Other programs of the machine use 127.0.x.x.
-        let network = [bytes[0].max(1), bytes[1]];
-        if let Ok(listener) = take(network) {
+        [second.max(1), third]
+    })
+}
+
+fn reserve_from(
+    state: &Path,
+    mut candidate: impl FnMut() -> [u8; 2],
+) -> Result<([u8; 2], TcpListener)> {
+    let others = crate::models::next_to(state);
+    for _ in 0..NETWORK_TRIES {
+        let network = candidate();
+        if others.values().all(|other| other.network != network)
+            && let Ok(listener) = take(network)
+        {
             return Ok((network, listener));
         }
     }
@@ -245,4 +259,26 @@ fn rules(address: &str, on: bool) -> Result<()> {
         ip(&format!("rule add {line}"))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::paths::Paths;
+
+    #[test]
+    fn the_network_of_a_stopped_model_is_not_given_to_another() {
+        let parent = tempfile::tempdir().unwrap();
+        let stopped = tempfile::tempdir_in(&parent).unwrap();
+        Paths::new(stopped.path())
+            .save(&Model::new("m", "u", [77, 1]))
+            .unwrap();
+        let mut third = 0;
+        let next = || {
+            third += 1;
+            [77, third]
+        };
+        let (network, _listener) = reserve_from(&parent.path().join("new"), next).unwrap();
+        assert_ne!(network, [77, 1]);
+    }
 }

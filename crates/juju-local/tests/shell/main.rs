@@ -13,6 +13,7 @@ mod engine;
 mod failures;
 mod lifecycle;
 mod local;
+mod models;
 mod other_models;
 mod secrets;
 mod subordinates;

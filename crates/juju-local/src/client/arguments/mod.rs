@@ -17,7 +17,7 @@ pub use details::{
 };
 
 const AFTER_HELP: &str = "\
-A model lives in a state directory: --state, $JUJU_LOCAL_STATE, or ~/.local/state/juju-local/default.
+A model lives in a state directory: --state, $JUJU_LOCAL_STATE, or one in ~/.local/state/juju-local.
 The first `deploy` creates it and starts its engine in the background. `destroy` removes everything.
 
 Try:
@@ -40,6 +40,9 @@ pub struct Arguments {
         hide_env_values = true
     )]
     pub state: Option<PathBuf>,
+    /// Another model, by the name that `models` shows
+    #[arg(short, long, global = true, value_name = "NAME")]
+    pub model: Option<String>,
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
@@ -232,6 +235,12 @@ pub enum Command {
         /// Also when it is attached
         #[arg(long)]
         force: bool,
+    },
+    /// List the models next to the current one
+    Models {
+        /// Form of the output
+        #[arg(long, default_value = "tabular")]
+        format: Format,
     },
     /// Simulate faults and change settings, for tests (not in Juju)
     Handle {

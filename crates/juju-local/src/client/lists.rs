@@ -1,0 +1,55 @@
+//! Commands that print one table.
+
+use std::process::ExitCode;
+
+use serde::Serialize;
+use serde_json::json;
+
+use super::Done;
+use super::connect::Model;
+use super::output::{self, Format};
+use super::table::{Table, colours, plain, status};
+
+fn print(table: &Table, document: &impl Serialize, format: Format) -> Done {
+    match output::as_document(format) {
+        Some(form) => output::document(document, form)?,
+        None => output::print(&table.render(colours(false, false)))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Lists the current model and those next to it, without starting their engines.
+///
+/// # Errors
+///
+/// If the list cannot be written.
+pub fn models(current: &Model, format: Format) -> Done {
+    let mut table = Table::new(&["Model", "Status", ">Units", "Applications", "Directory"]);
+    let mut models = Vec::new();
+    for (state, saved) in crate::models::next_to(current.state()) {
+        let name = state.file_name().unwrap_or_default().to_string_lossy();
+        let mark = if state == current.state() { "*" } else { "" };
+        let word = if Model::new(state.clone()).is_running() {
+            "available"
+        } else {
+            "stopped"
+        };
+        let applications: Vec<String> = saved.applications.into_keys().collect();
+        table.row(vec![
+            plain(format!("{name}{mark}")),
+            status(word),
+            plain(saved.units.len().to_string()),
+            plain(applications.join(",")),
+            plain(state.to_string_lossy()),
+        ]);
+        models.push(json!({
+            "name": format!("admin/{name}"),
+            "short-name": name,
+            "status": { "current": word },
+            "directory": state.to_string_lossy(),
+        }));
+    }
+    let name = current.state().file_name().unwrap_or_default();
+    let document = json!({ "models": models, "current-model": name.to_string_lossy() });
+    print(&table, &document, format)
+}
