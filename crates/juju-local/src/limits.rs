@@ -214,3 +214,6 @@ pub const INPUT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Most characters of a clone's name in the name of its model, which is a part of paths and of the names of pods.
 pub const CLONE_NAME_MAX: usize = 20;
+
+/// Pause between two reports of a wait without a terminal: a log shows that it goes on, and stays short.
+pub const PROGRESS_PAUSE: Duration = Duration::from_secs(30);

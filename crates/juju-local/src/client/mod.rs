@@ -8,7 +8,8 @@
 //! | `tasks` | `run`, `exec`, operations and tasks |
 //! | `lists` | commands that print one table |
 //! | `offers` | offers and consumes endpoints across models |
-//! | `wait` | waiting for units, with progress |
+//! | `wait`, `progress` | waiting for units, and what is shown meanwhile |
+//! | `live` | text on a terminal that is replaced in place |
 //! | `status`, `table` | the tables of `status` and their layout |
 //! | `secrets`, `storage`, `debug_log` | the commands of these names |
 //! | `output` | JSON, YAML, and text output that tolerates a closed pipe |
@@ -19,8 +20,10 @@ mod connect;
 mod debug_log;
 mod input;
 mod lists;
+mod live;
 mod offers;
 mod output;
+mod progress;
 #[cfg(test)]
 mod properties;
 mod secrets;

@@ -1,13 +1,13 @@
 //! `status`: tables for users and documents for programs.
 
-use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
 
 use super::arguments::{Status, StatusFormat};
 use super::connect::Model;
-use super::output::{self, Document};
+use super::live::{Live, Size};
+use super::output;
 use super::table::{Cell, Style, Table, colours, cut, natural, plain, status as word, styled};
 use super::{Done, storage};
 use crate::api::{Request, Response};
@@ -15,12 +15,6 @@ use crate::report::{StatusReport, StatusText, UnitReport};
 
 /// Longest version that is shown whole.
 const VERSION_MAX: usize = 15;
-
-/// Longest message that is shown whole.
-const MESSAGE_MAX: usize = 120;
-
-/// Clears the terminal and goes to its upper left corner.
-const CLEAR: &str = "\u{1b}[H\u{1b}[2J\u{1b}[3J";
 
 /// Asks the engine for the status.
 ///
@@ -40,6 +34,7 @@ pub fn fetch(model: &Model) -> Result<StatusReport> {
 ///
 /// If the engine cannot be asked.
 pub fn status(model: &Model, given: &Status) -> Done {
+    let mut live = Live::default();
     loop {
         let report = if model.exists() {
             fetch(model)?
@@ -50,20 +45,21 @@ pub fn status(model: &Model, given: &Status) -> Done {
         let text = match given.format {
             StatusFormat::Tabular => tabular(&report, given),
             StatusFormat::Short => short(&report),
-            StatusFormat::Json | StatusFormat::Yaml => String::new(),
+            StatusFormat::Json => serde_json::to_string(&report)? + "\n",
+            StatusFormat::Yaml => output::yaml(&report)?,
         };
-        let clear = given.watch.is_some() && std::io::stdout().is_terminal();
-        output::print(&format!("{}{text}", if clear { CLEAR } else { "" }))?;
-        match given.format {
-            StatusFormat::Json => output::document(&report, Document::Json)?,
-            StatusFormat::Yaml => output::document(&report, Document::Yaml)?,
-            StatusFormat::Tabular if report.applications.is_empty() && given.only.is_empty() => {
-                let name = &report.model.name;
-                output::note(&format!(
-                    "Model {name:?} is empty; `juju-local deploy PATH` deploys a charm."
-                ));
+        let is_empty = report.applications.is_empty() && given.only.is_empty();
+        let hint = (is_empty && given.format == StatusFormat::Tabular).then(|| {
+            let name = &report.model.name;
+            format!("Model {name:?} is empty; `juju-local deploy PATH` deploys a charm.")
+        });
+        if let Some(size) = given.watch.and(Size::of(std::io::stdout())) {
+            output::print(&live.replace(&(text + &hint.unwrap_or_default()), size))?;
+        } else {
+            output::print(&text)?;
+            if let Some(hint) = hint {
+                output::note(&hint);
             }
-            StatusFormat::Tabular | StatusFormat::Short => {}
         }
         let Some(pause) = given.watch else {
             return Ok(ExitCode::SUCCESS);
@@ -391,8 +387,9 @@ fn short(report: &StatusReport) -> String {
     text
 }
 
+/// Unlike Juju, shows a message of any length, because its end often says what to do.
 fn message(text: &str) -> Cell {
-    styled(cut(text, MESSAGE_MAX), Style::Message)
+    styled(text, Style::Message)
 }
 
 /// Returns the message for a unit: the agent's current hook or action, then the charm's message.

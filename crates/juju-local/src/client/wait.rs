@@ -1,15 +1,15 @@
-//! Waits for units, and prints a line for every change.
+//! Waits for units.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
+use super::Done;
 use super::arguments::WaitFor;
 use super::connect::Model;
+use super::progress::Progress;
 use super::status::{fetch, unit_message};
-use super::{Done, output};
 use crate::limits::{BLOCKED_PATIENCE, SETTLED, WAIT_POLL};
 use crate::report::{StatusReport, UnitReport};
 
@@ -56,14 +56,22 @@ pub fn wait_for(model: &Model, given: &WaitFor) -> Done {
 /// If the time is over, nothing moves any more, or the engine cannot be asked; the text says what is missing.
 pub fn wait(model: &Model, goal: &Goal, longest: Duration) -> Result<()> {
     let begin = Instant::now();
-    let mut progress = Progress {
-        begin,
-        shown: BTreeMap::new(),
-    };
+    let mut progress = Progress::new(begin);
+    let ended = poll(model, goal, longest, &mut progress);
+    progress.summarise();
+    ended
+}
+
+fn poll(model: &Model, goal: &Goal, longest: Duration, progress: &mut Progress) -> Result<()> {
+    let begin = Instant::now();
+    let (Goal::Ready(names) | Goal::Gone(names)) = goal;
     let (mut reached_since, mut stuck_since) = (None::<Instant>, None::<Instant>);
     loop {
         let report = fetch(model)?;
-        progress.show(goal, &report);
+        let units = report
+            .units()
+            .filter(|(application, unit, _)| covers(names, application, unit));
+        progress.show(units.map(|(_, name, unit)| (name, unit)));
         let missing = match check(goal, &report) {
             Check::Reached => {
                 stuck_since = None;
@@ -157,37 +165,6 @@ fn check(goal: &Goal, report: &StatusReport) -> Check {
 fn is_ready(unit: &UnitReport) -> bool {
     unit.juju_status.current == "idle"
         && matches!(unit.workload_status.current.as_str(), "active" | "unknown")
-}
-
-/// The last printed state of each unit.
-struct Progress {
-    begin: Instant,
-    shown: BTreeMap<String, String>,
-}
-
-impl Progress {
-    fn show(&mut self, goal: &Goal, report: &StatusReport) {
-        let (Goal::Ready(names) | Goal::Gone(names)) = goal;
-        let seconds = self.begin.elapsed().as_secs();
-        let mut present = BTreeMap::new();
-        let units = report.units();
-        for (_, name, unit) in units.filter(|(app, name, _)| covers(names, app, name)) {
-            let (workload, agent) = (&unit.workload_status.current, &unit.juju_status.current);
-            let line = format!("{workload}/{agent} {}", unit_message(unit));
-            if self.shown.get(name) != Some(&line) {
-                output::note(format!("{seconds:>4} s  {name}  {line}").trim_end());
-            }
-            present.insert(name.clone(), line);
-        }
-        for gone in self
-            .shown
-            .keys()
-            .filter(|name| !present.contains_key(*name))
-        {
-            output::note(&format!("{seconds:>4} s  {gone}  is gone"));
-        }
-        self.shown = present;
-    }
 }
 
 #[cfg(test)]

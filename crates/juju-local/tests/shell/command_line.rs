@@ -280,8 +280,11 @@ fn waiting_shows_progress_and_has_a_time_limit() {
     assert!(
         ended
             .stderr
-            .contains("app/0  maintenance/executing (install)"),
-        "{}",
+            .lines()
+            .filter(|line| line.contains("app/0"))
+            .count()
+            <= 2,
+        "a log gets no line for each hook: {}",
         ended.stderr
     );
     assert!(

@@ -32,3 +32,50 @@ fn destroy_needs_a_confirmation() {
         assert_eq!(local.state().exists(), stays, "{typed:?}: {shown}");
     }
 }
+
+/// Returns the rows that a terminal shows after some output. Fails on codes that could erase earlier output.
+fn screen(output: &str) -> Vec<String> {
+    let mut rows = Vec::new();
+    for line in output
+        .replace("\u{1b}[K", "")
+        .replace("\u{1b}[J", "")
+        .replace('\r', "")
+        .lines()
+    {
+        let moved = line
+            .strip_prefix("\u{1b}[")
+            .and_then(|rest| rest.split_once('A'));
+        let (up, row) = moved.unwrap_or(("0", line));
+        assert!(!row.contains('\u{1b}'), "{line:?}");
+        rows.truncate(rows.len() - up.parse::<usize>().unwrap());
+        rows.push(row.to_owned());
+    }
+    rows.retain(|row| !row.is_empty());
+    rows
+}
+
+#[test]
+fn waiting_and_watching_replace_their_own_lines_and_no_others() {
+    let local = Local::new("4.0");
+    local.deploy("app", 2);
+    let output = on_terminal(&local, r#"read -r _; echo before; "$JL" wait-for"#, "");
+    assert!(output.matches("app/0").count() > 1, "{output}");
+    let rows = screen(&output);
+    assert_eq!((rows.len(), rows[0].as_str()), (3, "before"), "{rows:?}");
+    assert!(rows[2].ends_with("app/1  active/idle ready"), "{rows:?}");
+
+    let message = format!("{}: do this", "long ".repeat(60));
+    local.exec("app/0", &format!("status-set blocked '{message}'"));
+    assert!(local.ok(&["status"]).contains(&message));
+    // The watch ends when it has written several tables.
+    let watch = r#"read -r _; echo before; "$JL" status --watch 50ms &
+        while [ "$(sed -n 's/wchar: //p' /proc/$!/io)" -lt 9000 ]; do sleep 0.05; done; kill $!"#;
+    let output = on_terminal(&local, watch, "");
+    assert!(output.matches("Controller").count() > 1, "{output}");
+    let shown = screen(&output).concat();
+    assert!(
+        shown.starts_with("beforeModel") && shown.contains(&message),
+        "{shown}"
+    );
+    assert_eq!(shown.matches("Controller").count(), 1, "{shown}");
+}
