@@ -217,3 +217,6 @@ pub const CLONE_NAME_MAX: usize = 20;
 
 /// Pause between two reports of a wait without a terminal: a log shows that it goes on, and stays short.
 pub const PROGRESS_PAUSE: Duration = Duration::from_secs(30);
+
+/// Free bytes below which a disk counts as full: file systems refuse writes shortly before the last block is used.
+pub const DISK_FREE_MIN: u64 = 1024 * 1024;

@@ -13,7 +13,9 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, anyhow, bail};
 
 use crate::api::{Request, Response};
-use crate::limits::{ANSWER_TIMEOUT, LINE_MAX, POLL, SOCKET_PATH_MAX, START_TIMEOUT};
+use crate::limits::{
+    ANSWER_TIMEOUT, DISK_FREE_MIN, LINE_MAX, POLL, SOCKET_PATH_MAX, START_TIMEOUT,
+};
 
 /// Name of the engine's socket in the state directory.
 const SOCKET: &str = "engine.socket";
@@ -89,6 +91,25 @@ impl Model {
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.connect().is_ok()
+    }
+
+    /// Returns a message for the user if the model's disk is full.
+    #[must_use]
+    pub fn full_disk(&self) -> Option<String> {
+        let mut places = self.state.ancestors();
+        let disk = places.find_map(|place| rustix::fs::statvfs(place).ok())?;
+        let blocks = if rustix::process::geteuid().is_root() {
+            disk.f_bfree
+        } else {
+            disk.f_bavail
+        };
+        // File systems without a limit report a total of 0.
+        let no_bytes = disk.f_blocks > 0 && blocks.saturating_mul(disk.f_frsize) < DISK_FREE_MIN;
+        let no_files = disk.f_files > 0 && disk.f_favail == 0;
+        (no_bytes || no_files).then(|| format!(
+            "the disk of {} is full, so hooks can fail and changes are not saved; free some space there",
+            self.state.display()
+        ))
     }
 
     fn connect(&self) -> std::io::Result<UnixStream> {

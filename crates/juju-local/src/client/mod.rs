@@ -77,58 +77,67 @@ fn run(
         return Ok(ExitCode::SUCCESS);
     }
     let model = connect::Model::new(state);
-    match arguments.command {
+    let done = send(&model, arguments.command);
+    if let Some(full) = model.full_disk() {
+        output::note(&format!("WARNING {full}"));
+    }
+    done
+}
+
+/// Runs a command of the user.
+fn send(model: &connect::Model, command: Command) -> Done {
+    match command {
         Command::Engine | Command::Inside { .. } => Ok(ExitCode::SUCCESS),
-        Command::Deploy(given) => commands::deploy(&model, given),
-        Command::AddUnit(given) => commands::add_unit(&model, given),
-        Command::RemoveUnit(given) => commands::remove_unit(&model, given),
-        Command::ScaleApplication(given) => commands::scale(&model, &given),
-        Command::RemoveApplication(given) => commands::remove_application(&model, given),
-        Command::Refresh(given) => commands::refresh(&model, given),
-        Command::Integrate { endpoints, wait } => commands::integrate(&model, endpoints, &wait),
-        Command::Offer { endpoints, name } => offers::offer(&model, &endpoints, name),
-        Command::Consume { offer, name } => offers::consume(&model, &offer, name),
-        Command::RemoveRelation { endpoints } => commands::remove_relation(&model, endpoints),
-        Command::Config(given) => commands::config(&model, given),
-        Command::Status(given) => status::status(&model, &given),
-        Command::WaitFor(given) => wait::wait_for(&model, &given),
-        Command::ShowUnit { units, format } => commands::show_unit(&model, &units, format),
-        Command::Run(given) => tasks::run(&model, &given),
-        Command::Exec(given) => tasks::exec(&model, given),
+        Command::Deploy(given) => commands::deploy(model, given),
+        Command::AddUnit(given) => commands::add_unit(model, given),
+        Command::RemoveUnit(given) => commands::remove_unit(model, given),
+        Command::ScaleApplication(given) => commands::scale(model, &given),
+        Command::RemoveApplication(given) => commands::remove_application(model, given),
+        Command::Refresh(given) => commands::refresh(model, given),
+        Command::Integrate { endpoints, wait } => commands::integrate(model, endpoints, &wait),
+        Command::Offer { endpoints, name } => offers::offer(model, &endpoints, name),
+        Command::Consume { offer, name } => offers::consume(model, &offer, name),
+        Command::RemoveRelation { endpoints } => commands::remove_relation(model, endpoints),
+        Command::Config(given) => commands::config(model, given),
+        Command::Status(given) => status::status(model, &given),
+        Command::WaitFor(given) => wait::wait_for(model, &given),
+        Command::ShowUnit { units, format } => commands::show_unit(model, &units, format),
+        Command::Run(given) => tasks::run(model, &given),
+        Command::Exec(given) => tasks::exec(model, given),
         Command::Actions {
             application,
             format,
-        } => tasks::actions(&model, &application, format),
-        Command::Operations { format } => tasks::operations(&model, format),
-        Command::ShowOperation { id, format } => tasks::show_operation(&model, id, format),
-        Command::ShowTask { id, format } => tasks::show_task(&model, id, format),
-        Command::CancelTask { ids } => tasks::cancel(&model, ids),
+        } => tasks::actions(model, &application, format),
+        Command::Operations { format } => tasks::operations(model, format),
+        Command::ShowOperation { id, format } => tasks::show_operation(model, id, format),
+        Command::ShowTask { id, format } => tasks::show_task(model, id, format),
+        Command::CancelTask { ids } => tasks::cancel(model, ids),
         Command::Resolved {
             units,
             all,
             no_retry,
-        } => commands::resolved(&model, units, all, no_retry),
-        Command::DebugLog(given) => debug_log::debug_log(&model, &given),
-        Command::AddSecret(given) => secrets::add(&model, given),
-        Command::UpdateSecret(given) => secrets::update(&model, given),
+        } => commands::resolved(model, units, all, no_retry),
+        Command::DebugLog(given) => debug_log::debug_log(model, &given),
+        Command::AddSecret(given) => secrets::add(model, given),
+        Command::UpdateSecret(given) => secrets::update(model, given),
         Command::GrantSecret {
             secret,
             applications,
-        } => secrets::grant(&model, secret, applications),
+        } => secrets::grant(model, secret, applications),
         Command::RevokeSecret {
             secret,
             applications,
-        } => secrets::revoke(&model, secret, applications),
-        Command::RemoveSecret { secret } => secrets::remove(&model, secret),
-        Command::Secrets { format } => secrets::list(&model, format),
-        Command::ShowSecret(given) => secrets::show(&model, given),
-        Command::Storage { format } => storage::list(&model, format),
-        Command::AddStorage { unit, storage } => storage::add(&model, &unit, &storage),
-        Command::AttachStorage { unit, storage } => storage::attach(&model, unit, &storage),
-        Command::DetachStorage { storage } => storage::detach(&model, &storage),
-        Command::RemoveStorage { storage, force } => storage::remove(&model, &storage, force),
-        Command::Models { format } => lists::models(&model, format),
-        Command::Handle { handle } => commands::handle(&model, handle),
-        Command::Destroy { no_prompt } => commands::destroy(&model, no_prompt),
+        } => secrets::revoke(model, secret, applications),
+        Command::RemoveSecret { secret } => secrets::remove(model, secret),
+        Command::Secrets { format } => secrets::list(model, format),
+        Command::ShowSecret(given) => secrets::show(model, given),
+        Command::Storage { format } => storage::list(model, format),
+        Command::AddStorage { unit, storage } => storage::add(model, &unit, &storage),
+        Command::AttachStorage { unit, storage } => storage::attach(model, unit, &storage),
+        Command::DetachStorage { storage } => storage::detach(model, &storage),
+        Command::RemoveStorage { storage, force } => storage::remove(model, &storage, force),
+        Command::Models { format } => lists::models(model, format),
+        Command::Handle { handle } => commands::handle(model, handle),
+        Command::Destroy { no_prompt } => commands::destroy(model, no_prompt),
     }
 }

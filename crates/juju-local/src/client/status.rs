@@ -54,6 +54,7 @@ pub fn status(model: &Model, given: &Status) -> Done {
             format!("Model {name:?} is empty; `juju-local deploy PATH` deploys a charm.")
         });
         if let Some(size) = given.watch.and(Size::of(std::io::stdout())) {
+            let hint = model.full_disk().or(hint);
             output::print(&live.replace(&(text + &hint.unwrap_or_default()), size))?;
         } else {
             output::print(&text)?;

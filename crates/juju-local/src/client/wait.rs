@@ -94,6 +94,11 @@ fn poll(model: &Model, goal: &Goal, longest: Duration, progress: &mut Progress) 
                 missing
             }
         };
+        // A removal frees space, so it is worth waiting for.
+        if matches!(goal, Goal::Ready(_)) && reached_since.is_none() && model.full_disk().is_some()
+        {
+            bail!("cannot wait with a full disk: {missing}");
+        }
         if begin.elapsed() >= longest {
             bail!("timed out after {} s: {missing}", longest.as_secs());
         }

@@ -25,7 +25,7 @@ pub fn run(engine: &Arc<Engine>) {
             changed |= others.apply(&mut state.model);
             changed |= super::removal::sweep(engine, &mut state);
             super::agent::start_all(engine, &mut state);
-            if changed {
+            if changed || engine.is_unsaved() {
                 engine.save(&state);
             } else {
                 engine.wake();

@@ -58,6 +58,14 @@ fn chain(error: &dyn std::error::Error) -> String {
     let mut source = error.source();
     while let Some(inner) = source {
         text = format!("{text}: {inner}");
+        if inner
+            .downcast_ref::<std::io::Error>()
+            .is_some_and(|it| it.kind() == std::io::ErrorKind::StorageFull)
+        {
+            text.push_str(
+                "; the disk is full: free some space, or choose another disk with --state",
+            );
+        }
         source = inner.source();
     }
     text

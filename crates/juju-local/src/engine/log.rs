@@ -12,6 +12,11 @@ use crate::limits::DEBUG_LOG_MAX;
 
 use super::model::tag;
 
+/// Writes a line to the engine's own log. Unlike `eprintln!`, it does not panic on a full disk.
+pub fn note(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
+
 /// The log file. It is rotated when it exceeds its bound.
 #[derive(Debug)]
 pub struct DebugLog {

@@ -100,7 +100,7 @@ pub fn run(root: &Path) -> Result<()> {
     let program = std::env::current_exe().context("cannot find the own program")?;
     // Even on a full disk the engine has to start, so that it can destroy the model.
     let program = paths.keep_program(&program).unwrap_or_else(|error| {
-        eprintln!("{error:#}");
+        log::note(&format!("{error:#}"));
         program
     });
     let engine = Arc::new(Engine::new(paths, program, model));
@@ -125,7 +125,7 @@ fn open(paths: &Paths) -> Result<(Model, Option<std::net::TcpListener>)> {
     if let Some(mut model) = paths.load()? {
         // Another process may have reserved the network while no engine ran. The units' addresses still work.
         let network = network::take(model.network)
-            .map_err(|error| eprintln!("{error:#}"))
+            .map_err(|error| log::note(&format!("{error:#}")))
             .ok();
         let until = later(Timestamp::now(), model.settings.lease_seconds);
         for application in model.applications.values_mut() {

@@ -51,7 +51,7 @@ impl OtherModels {
                     seen.model = model.filter(|model| model.uuid == *uuid);
                     seen.is_gone = seen.model.is_none();
                 }
-                Err(error) => eprintln!("cannot read another model: {error:#}"),
+                Err(error) => super::log::note(&format!("cannot read another model: {error:#}")),
             }
         }
     }

@@ -60,7 +60,7 @@ pub fn delete_storage(engine: &Engine, state: &mut State, id: &str) {
     if let Some(storage) = state.model.storage.remove(id) {
         let path = engine.paths.storage(&storage.id);
         if let Err(error) = std::fs::remove_dir_all(&path) {
-            eprintln!("cannot remove {}: {error}", path.display());
+            super::log::note(&format!("cannot remove {}: {error}", path.display()));
         }
     }
 }
@@ -226,10 +226,10 @@ pub fn delete_unit(engine: &Arc<Engine>, state: &mut State, name: &str) {
 fn clear_machine(engine: &Engine, name: &str, marks: &Marks, home: Option<&Home>) {
     let left = processes::end_all(marks, true);
     if !left.is_empty() {
-        eprintln!("cannot end processes of {name}: {left:?}");
+        super::log::note(&format!("cannot end processes of {name}: {left:?}"));
     }
     if let Some(Err(error)) = home.map(|home| home.tell("down")) {
-        eprintln!("cannot end the machine of {name}: {error:#}");
+        super::log::note(&format!("cannot end the machine of {name}: {error:#}"));
     }
     for path in [engine.paths.agent(name), engine.paths.tools(name)] {
         let _ = std::fs::remove_dir_all(path);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::api::{JujuExecCall, ToolEnd};
 
 use super::context::Context;
-use super::log::DebugLog;
+use super::log::{self, DebugLog};
 use super::model::{Life, Map, Model, Variant};
 use super::paths::Paths;
 use super::pods::Cluster;
@@ -30,6 +31,8 @@ pub struct Engine {
     pub log: DebugLog,
     /// What all pods share.
     pub cluster: Mutex<Cluster>,
+    /// Whether the last attempt to save the model has failed.
+    unsaved: AtomicBool,
     /// Memory.
     state: Mutex<State>,
     /// Notified when the state changes.
@@ -113,6 +116,7 @@ impl Engine {
             program,
             log,
             cluster: Mutex::default(),
+            unsaved: AtomicBool::new(false),
             state: Mutex::new(state),
             changed: Condvar::new(),
         }
@@ -123,14 +127,21 @@ impl Engine {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Saves the model and wakes all agents. A failure to save is logged; the next one may succeed.
+    /// Saves the model and wakes all agents. A failure to save is logged once, and the clock tries again.
     pub fn save(&self, state: &State) {
-        if !state.ending
-            && let Err(error) = self.paths.save(&state.model)
-        {
-            eprintln!("cannot save the model: {error:#}");
+        if !state.ending {
+            let saved = self.paths.save(&state.model);
+            let known = self.unsaved.swap(saved.is_err(), Ordering::Relaxed);
+            if !known && let Err(error) = saved {
+                log::note(&format!("cannot save the model: {error:#}"));
+            }
         }
         self.changed.notify_all();
+    }
+
+    /// Returns whether the model has changes that could not be saved.
+    pub fn is_unsaved(&self) -> bool {
+        self.unsaved.load(Ordering::Relaxed)
     }
 
     /// Waits until something changes, at most for `longest`.
@@ -275,7 +286,7 @@ impl State {
             unit.local.relations.entry(relation).or_default();
         }
         if let Err(error) = subordinates::add(&mut self.model, relation, name) {
-            eprintln!("cannot add a subordinate unit to {name}: {error}");
+            log::note(&format!("cannot add a subordinate unit to {name}: {error}"));
         }
     }
 

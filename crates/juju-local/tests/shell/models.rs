@@ -57,3 +57,57 @@ fn models_are_listed_without_being_started_and_chosen_by_name() {
             .contains("not a name")
     );
 }
+
+/// A small file system in memory, which is unmounted when it is dropped.
+struct Disk(std::path::PathBuf);
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        finish(Command::new("umount").arg("--lazy").arg(&self.0));
+    }
+}
+
+#[test]
+fn a_full_disk_is_named_and_changes_are_saved_when_there_is_space_again() {
+    let outer = Local::new("4.0");
+    let disk = Disk(outer.scratch().join("disk"));
+    fs::create_dir(&disk.0).unwrap();
+    let mounted = finish(
+        Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=4m", "tmpfs"])
+            .arg(&disk.0),
+    );
+    assert!(
+        mounted.status.success(),
+        "this test needs root: {}",
+        mounted.stderr
+    );
+    let local = outer.beside("disk/state", "4.0");
+    // Without units, nothing else makes the engine save the model.
+    local.deploy("app", 0);
+    assert_eq!(local.run(&["status"]).stderr, "");
+    let filler = disk.0.join("filler");
+    let fill = || fs::write(&filler, vec![1; 5 << 20]).unwrap_err();
+    fill();
+    let charm = super::local::charm("shell");
+    for (command, expected) in [
+        (&["status"][..], "disk/state is full"),
+        (&["config", "app", "message=kept"], "changes are not saved"),
+        (&["wait-for", "app/0"], "cannot wait with a full disk"),
+        (&["deploy", charm.to_str().unwrap()], "choose another disk"),
+    ] {
+        let said = local.run(command).stderr;
+        assert!(said.contains(expected), "{command:?}: {said}");
+    }
+    fs::remove_file(&filler).unwrap();
+    local.until("the change is saved", || {
+        fs::read_to_string(local.state().join("model.json"))
+            .unwrap()
+            .contains("\"kept\"")
+    });
+
+    local.ok(&["handle", "crash-engine"]);
+    fill();
+    local.ok(&["destroy", "--no-prompt"]);
+    assert!(!local.state().exists());
+}
