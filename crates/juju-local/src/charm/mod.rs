@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `files` | copies a charm's files, with their modes and links and within bounds |
 //! | `ignore` | decides which files of a directory do not belong to the charm |
+//! | `sources` | recognises a charm that has to be built first |
 //! | `metadata` | `metadata.yaml`: endpoints, storage, resources |
 //! | `manifest` | `manifest.yaml`: bases |
 //! | `config` | `config.yaml`: options, and the conversion of text into typed values |
@@ -27,6 +28,7 @@ pub mod names;
 #[cfg(test)]
 mod properties;
 mod resource;
+mod sources;
 mod storage;
 pub mod yaml;
 
@@ -42,6 +44,7 @@ pub use config::Config;
 pub use files::{Deployed, copy_stored, remove_vanished, unpack};
 pub use manifest::Manifest;
 pub use metadata::{Endpoint, Metadata, Role, Scope};
+pub use sources::check_built;
 pub use storage::{StorageDirective, StorageKind};
 
 /// Why a charm cannot be used.

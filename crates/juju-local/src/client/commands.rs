@@ -28,7 +28,10 @@ fn waits(model: &Model, given: &Wait, goal: &Goal) -> Done {
 
 /// Returns the absolute path of a charm, since the engine works elsewhere.
 fn charm_path(given: &Path) -> Result<PathBuf> {
-    std::fs::canonicalize(given).with_context(|| format!("cannot find charm {}", given.display()))
+    let path = std::fs::canonicalize(given)
+        .with_context(|| format!("cannot find charm {}", given.display()))?;
+    crate::charm::check_built(&path)?;
+    Ok(path)
 }
 
 /// Deploys a charm.

@@ -340,3 +340,29 @@ fn the_log_contains_hooks_and_their_output() {
             .contains("careful now")
     );
 }
+
+#[test]
+fn sources_are_refused_until_their_program_is_built() {
+    let local = Local::new("4.0");
+    let project = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(project.path().join(name), text).unwrap();
+    let deploy = ["deploy", project.path().to_str().unwrap(), "-n", "0"];
+    write("metadata.yaml", "name: app\nsummary: s\ndescription: d\n");
+    write("Cargo.toml", "");
+    assert!(
+        local
+            .refused(&deploy)
+            .contains("no program dispatch; build")
+    );
+    write(
+        "dispatch",
+        "#!/bin/sh\nexec \"${JUJU_CHARM_DIR:-.}/operator\" \"$@\"\n",
+    );
+    assert!(
+        local
+            .refused(&deploy)
+            .contains("no program operator; build")
+    );
+    write("operator", "");
+    local.ok(&deploy);
+}
