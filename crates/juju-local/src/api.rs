@@ -248,6 +248,12 @@ pub enum Request {
         /// Resource name to absolute file path.
         resources: BTreeMap<String, PathBuf>,
     },
+    /// Lists the spaces. Answer: [`Response::Spaces`].
+    Spaces,
+    /// Adds a space of that name. Answer: [`Response::Done`].
+    AddSpace(String),
+    /// Binds endpoints of an application to spaces, like [`Deploy::bindings`]. Answer: [`Response::Done`].
+    Bind(String, BTreeMap<String, String>),
     /// Simulates a fault or changes a setting, for tests. Answer: [`Response::Done`].
     Handle(Handle),
     /// Ends all processes, removes all files and stops the engine. Answer: [`Response::Done`].
@@ -277,6 +283,9 @@ pub struct Deploy {
     pub resources: BTreeMap<String, PathBuf>,
     /// Whether the application is trusted.
     pub trust: bool,
+    /// Space by endpoint; the empty name stands for all other endpoints.
+    #[serde(default)]
+    pub bindings: BTreeMap<String, String>,
     /// Deploys the charm even if it does not fit the model.
     #[serde(default)]
     pub force: bool,
@@ -414,6 +423,8 @@ pub enum Response {
     Operations(Vec<OperationReport>),
     /// Secrets.
     Secrets(Vec<SecretReport>),
+    /// The names of spaces, with their subnets if they are known.
+    Spaces(Vec<(String, Option<String>)>),
     /// A JSON document in Juju's format.
     Value(Value),
     /// The result of a hook tool or of `juju-exec`.

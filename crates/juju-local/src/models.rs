@@ -15,6 +15,9 @@ use crate::limits::CLONE_NAME_MAX;
 pub struct Saved {
     /// Second and third byte of its network.
     pub network: [u8; 2],
+    /// The networks of its spaces.
+    #[serde(default)]
+    pub spaces: BTreeMap<String, [u8; 2]>,
     /// Its applications by name.
     pub applications: BTreeMap<String, Value>,
     /// Its units by name.

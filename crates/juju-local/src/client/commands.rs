@@ -1,5 +1,6 @@
 //! Commands that send one request to the engine and print little.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -54,6 +55,7 @@ pub fn deploy(model: &Model, given: Deploy) -> Done {
         storage: given.storage.into_iter().collect(),
         resources: input::resources(given.resource)?,
         trust: given.trust,
+        bindings: bindings(&given.bind),
         force: given.force,
         attach_storage: given.attach_storage,
     }));
@@ -87,6 +89,35 @@ fn charm_name(path: &Path, config: &[String]) -> Result<String> {
     }
     let charm = crate::charm::Charm::read(path).context("cannot read the charm's name")?;
     Ok(charm.metadata.name)
+}
+
+/// Parses words of the form `[ENDPOINT=]SPACE`.
+fn bindings(given: &[String]) -> BTreeMap<String, String> {
+    let words = given.iter().flat_map(|text| text.split_whitespace());
+    words
+        .map(|word| word.split_once('=').unwrap_or(("", word)))
+        .map(|(endpoint, space)| (endpoint.to_owned(), space.to_owned()))
+        .collect()
+}
+
+/// Adds a space, also before the first deployment.
+///
+/// # Errors
+///
+/// If the engine refuses.
+pub fn add_space(model: &Model, name: String) -> Done {
+    model.ask_or_begin(&Request::AddSpace(name))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Binds endpoints to spaces.
+///
+/// # Errors
+///
+/// If the engine refuses.
+pub fn bind(model: &Model, application: String, given: &[String]) -> Done {
+    model.order(&Request::Bind(application, bindings(given)))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Adds units.
@@ -288,7 +319,7 @@ pub fn config(model: &Model, given: Config) -> Done {
     }
     let mut set = match &given.file {
         Some(file) => input::options_file(file, &application)?,
-        None => std::collections::BTreeMap::new(),
+        None => BTreeMap::new(),
     };
     set.extend(input::options(&setting, &application)?);
     if let Some(key) = given.reset.iter().find(|key| set.contains_key(*key)) {

@@ -6,9 +6,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Done;
-use super::connect::Model;
+use super::connect::{Model, unexpected};
 use super::output::{self, Format};
 use super::table::{Table, colours, plain, status};
+use crate::api::{Request, Response};
 
 fn print(table: &Table, document: &impl Serialize, format: Format) -> Done {
     match output::as_document(format) {
@@ -52,4 +53,25 @@ pub fn models(current: &Model, format: Format) -> Done {
     let name = current.state().file_name().unwrap_or_default();
     let document = json!({ "models": models, "current-model": name.to_string_lossy() });
     print(&table, &document, format)
+}
+
+/// Lists the spaces.
+///
+/// # Errors
+///
+/// If the engine cannot be asked.
+pub fn spaces(model: &Model, format: Format) -> Done {
+    let Response::Spaces(all) = model.ask(&Request::Spaces)? else {
+        return unexpected();
+    };
+    let mut table = Table::new(&["Name", "Subnets"]);
+    let mut spaces = Vec::new();
+    for (name, subnet) in all {
+        let subnets = subnet
+            .as_ref()
+            .map_or(json!({}), |it| json!({ it: { "type": "ipv4" } }));
+        spaces.push(json!({ "name": name, "subnets": subnets }));
+        table.row(vec![plain(name), plain(subnet.unwrap_or_default())]);
+    }
+    print(&table, &json!({ "spaces": spaces }), format)
 }

@@ -137,6 +137,12 @@ fn send(model: &connect::Model, command: Command) -> Done {
         Command::DetachStorage { storage } => storage::detach(model, &storage),
         Command::RemoveStorage { storage, force } => storage::remove(model, &storage, force),
         Command::Models { format } => lists::models(model, format),
+        Command::Spaces { format } => lists::spaces(model, format),
+        Command::AddSpace { name } => commands::add_space(model, name),
+        Command::Bind {
+            application,
+            bindings,
+        } => commands::bind(model, application, &bindings),
         Command::Handle { handle } => commands::handle(model, handle),
         Command::Destroy { no_prompt } => commands::destroy(model, no_prompt),
     }

@@ -108,6 +108,7 @@ fn adopt(
             "cannot add application {name:?}: saas application with same name already exists"
         ));
     }
+    super::spaces::check(&state.model, &charm, &wanted.bindings)?;
     let resources = keep_resources(engine, &name, &charm, &wanted.resources)?;
     let place = engine.paths.charm(&name, 0);
     let _ = std::fs::remove_dir_all(&place);
@@ -135,6 +136,7 @@ fn adopt(
         storage_counts,
         resources,
         trust,
+        bindings: wanted.bindings.clone(),
         next_unit: 0,
         hosts: BTreeSet::new(),
         lease: None,

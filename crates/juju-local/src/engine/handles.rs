@@ -288,7 +288,7 @@ fn empty_storage(engine: &Engine, unit: &str) -> Result<(), String> {
 
 /// Cuts a unit's address off, or heals it.
 fn cut(engine: &Engine, unit: &str, on: bool) -> Result<(), String> {
-    let (is_subordinate, address, table, home) = {
+    let (is_subordinate, addresses, home) = {
         let state = engine.lock();
         let found = state.model.units.get(unit).ok_or_else(|| missing(unit))?;
         if found.cut == on {
@@ -296,8 +296,7 @@ fn cut(engine: &Engine, unit: &str, on: bool) -> Result<(), String> {
         }
         (
             found.principal.is_some(),
-            state.model.address(found),
-            network::table(&state.model, found),
+            super::spaces::addresses(&state.model, found),
             Home::of(engine, &state.model, unit),
         )
     };
@@ -305,7 +304,9 @@ fn cut(engine: &Engine, unit: &str, on: bool) -> Result<(), String> {
         // They share their principal's address.
         None if is_subordinate => Ok(()),
         Some(home) => home.tell(if on { "cut" } else { "heal" }),
-        None => network::cut(address, &table, on),
+        None => addresses
+            .into_iter()
+            .try_for_each(|address| network::cut(address, on)),
     }
     .map_err(|error| format!("{error:#}"))?;
     let mut state = engine.lock();

@@ -16,6 +16,7 @@
 //! | `hook` | hooks and their names |
 //! | `secrets`, `secret_uri` | owners, readers and revisions of secrets, and their names |
 //! | `other_models`, `remote` | relations across models |
+//! | `spaces` | spaces, and the addresses of endpoints |
 //! | `driver` | the program that creates a machine for each unit |
 //! | `home` | the machine or pod of a unit |
 //! | `pods` | pods, as on Kubernetes |
@@ -52,6 +53,7 @@ mod run;
 mod scheduling;
 mod secret_uri;
 mod secrets;
+mod spaces;
 mod state;
 mod status;
 mod storage;
@@ -177,6 +179,8 @@ fn open(paths: &Paths) -> Result<(Model, Option<std::net::TcpListener>)> {
 /// Takes over from an engine that has ended. The hooks and tasks that it was running count as failed.
 fn recover(engine: &Arc<Engine>) -> Result<()> {
     let mut state = engine.lock();
+    let spaces = state.model.spaces.values();
+    state.networks = spaces.filter_map(|it| network::take(*it).ok()).collect();
     reboot::recover(engine, &mut state);
     let names: Vec<String> = state.model.units.keys().cloned().collect();
     for name in names {
@@ -306,7 +310,7 @@ fn destroy(engine: &Arc<Engine>) -> Result<()> {
             .units
             .values()
             .filter(|unit| unit.cut && !model.settings.has_machines())
-            .map(|unit| (model.address(unit), network::table(model, unit)))
+            .flat_map(|unit| spaces::addresses(model, unit))
             .collect();
         let homes: Vec<_> = model
             .units
@@ -317,8 +321,8 @@ fn destroy(engine: &Arc<Engine>) -> Result<()> {
         (model.uuid.clone(), cut, homes, pods_of)
     };
     engine.wake();
-    for (address, table) in cut {
-        let _ = network::cut(address, &table, false);
+    for address in cut {
+        let _ = network::cut(address, false);
     }
     let left = processes::end_all(
         &processes::Marks {

@@ -115,6 +115,9 @@ pub struct Model {
     pub settings: Settings,
     /// Second and third byte of the model's network 127.a.b.0/24.
     pub network: [u8; 2],
+    /// The networks of the spaces that the user has added, in the same form.
+    #[serde(default)]
+    pub spaces: BTreeMap<String, [u8; 2]>,
     /// Host number that the next unit tries first.
     pub next_host: u8,
     /// Host number that the next pod tries first.
@@ -269,6 +272,9 @@ pub struct Application {
     pub resources: BTreeMap<String, PathBuf>,
     /// Whether it is trusted.
     pub trust: bool,
+    /// Space by endpoint; the empty name stands for all other endpoints.
+    #[serde(default)]
+    pub bindings: Map,
     /// Number of the next unit.
     pub next_unit: u64,
     /// Host numbers that its units have had.
@@ -589,6 +595,7 @@ impl Model {
             variant: Variant::default(),
             settings: Settings::default(),
             network,
+            spaces: BTreeMap::new(),
             next_host: crate::limits::HOST_FIRST,
             next_pod: crate::limits::HOST_FIRST,
             next_machine: 0,
@@ -628,16 +635,22 @@ impl Model {
         self.address(unit).to_string()
     }
 
-    /// Returns the address at which others reach a unit.
+    /// Returns a unit's address in the space of an endpoint.
+    #[must_use]
+    pub fn bind_address(&self, unit: &Unit, endpoint: &str) -> Ipv4Addr {
+        super::spaces::address(self, unit, endpoint).unwrap_or_else(|| self.address(unit))
+    }
+
+    /// Returns the address at which others reach a unit's endpoint.
     ///
     /// On Kubernetes it is that of the application's service, the same for all units.
     #[must_use]
-    pub fn ingress(&self, unit: &Unit) -> Ipv4Addr {
+    pub fn ingress(&self, unit: &Unit, endpoint: &str) -> Ipv4Addr {
         match self.applications.get(&unit.application) {
             Some(application) if self.settings.has_pods() => {
                 self.pod_address(application.service_host)
             }
-            _ => self.address(unit),
+            _ => self.bind_address(unit, endpoint),
         }
     }
 

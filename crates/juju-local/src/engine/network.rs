@@ -8,12 +8,11 @@ use anyhow::{Context, Result, bail};
 
 use crate::limits::{CONTROLLER_PORT, HOST_FIRST, HOST_LAST, NETWORK_TRIES};
 
-use super::model::{Model, Unit};
+use super::model::Model;
 
-/// Returns the name of the packet filter's table for a unit.
-#[must_use]
-pub fn table(model: &Model, unit: &Unit) -> String {
-    let [_, second, third, host] = model.address(unit).octets();
+/// Returns the name of the packet filter's table for an address.
+fn table(address: Ipv4Addr) -> String {
+    let [_, second, third, host] = address.octets();
     format!("juju_local_{second}_{third}_{host}")
 }
 
@@ -39,7 +38,9 @@ fn reserve_from(
     let others = crate::models::next_to(state);
     for _ in 0..NETWORK_TRIES {
         let network = candidate();
-        if others.values().all(|other| other.network != network)
+        if others
+            .values()
+            .all(|other| other.network != network && other.spaces.values().all(|it| *it != network))
             && let Ok(listener) = take(network)
         {
             return Ok((network, listener));
@@ -99,10 +100,10 @@ pub fn next_host(model: &mut Model, application: &str) -> Result<u8> {
 /// # Errors
 ///
 /// If the caller is not root, or none of `nft`, `iptables`, `tc` and `ip` works.
-pub fn cut(address: Ipv4Addr, table: &str, on: bool) -> Result<()> {
+pub fn cut(address: Ipv4Addr, on: bool) -> Result<()> {
     let ip = address.to_string();
     let tools: [(&str, Vec<Vec<String>>); 3] = [
-        ("nft", nft(&ip, table, on)),
+        ("nft", nft(&ip, &table(address), on)),
         ("iptables", iptables(&ip, on)),
         ("tc", tc(address, on)),
     ];

@@ -211,8 +211,9 @@ pub fn delete_unit(engine: &Arc<Engine>, state: &mut State, name: &str) {
     state.leaving.remove(name);
     state.boots.retain(|(unit, _), _| unit != name);
     if unit.cut && home.is_none() && unit.principal.is_none() {
-        let address = state.model.address(&unit);
-        let _ = super::network::cut(address, &super::network::table(&state.model, &unit), false);
+        for address in super::spaces::addresses(&state.model, &unit) {
+            let _ = super::network::cut(address, false);
+        }
     }
     let (engine, name) = (Arc::clone(engine), name.to_owned());
     state.clearing.insert(name.clone());

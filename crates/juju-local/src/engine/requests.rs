@@ -17,7 +17,7 @@ use super::resolver::{Resolution, Step};
 use super::scheduling::{cancel, exec, operations, run, some_tasks};
 use super::state::{Engine, random};
 use super::storage::{attach, detach, make_storage, remove_storage, wanted_storage};
-use super::{handles, offers, removal, status, user_secrets};
+use super::{handles, offers, removal, spaces, status, user_secrets};
 
 /// Answers a request of the user.
 ///
@@ -87,6 +87,9 @@ pub fn answer(engine: &Arc<Engine>, request: Request) -> Result<Response, String
             all,
             command,
         } => exec(&mut state.model, &units, &applications, all, &command)?,
+        Request::Spaces => return Ok(spaces::list(&state.model)),
+        Request::AddSpace(name) => spaces::add(engine, state, &name)?,
+        Request::Bind(application, bindings) => spaces::bind(state, &application, bindings)?,
         Request::CancelTasks { ids } => cancel(&mut state.model, &ids)?,
         Request::Resolved {
             units,

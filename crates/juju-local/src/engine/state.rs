@@ -1,7 +1,7 @@
 //! The engine's state: the saved model, and what exists only in memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
@@ -65,6 +65,8 @@ pub struct State {
     pub clearing: BTreeSet<String>,
     /// Secret revisions whose content is on disk, as last seen.
     pub secret_files: BTreeSet<(String, u64)>,
+    /// Listeners that reserve the networks of spaces.
+    pub networks: Vec<TcpListener>,
     /// The engine is being ended.
     pub ending: bool,
     /// Counts decisions, for the order among equals.
@@ -108,6 +110,7 @@ impl Engine {
             watched: BTreeSet::new(),
             clearing: BTreeSet::new(),
             secret_files: BTreeSet::new(),
+            networks: Vec::new(),
             ending: false,
             decisions: 0,
         };
@@ -265,11 +268,9 @@ impl State {
 
     /// Lets a unit enter a relation's scope: others see it from now on.
     pub fn enter_scope(&mut self, name: &str, relation: u64) {
-        let variant = self.model.variant;
-        let Some(unit) = self.model.units.get(name) else {
+        let Some(fill) = self.addresses_in(name, relation) else {
             return;
         };
-        let fill = own_addresses(&self.model.ingress(unit).to_string(), variant);
         if let Some(relation) = self.model.relations.get_mut(&relation)
             && relation.life == Life::Alive
             && relation.scope.insert(name.to_owned())
@@ -300,14 +301,33 @@ impl State {
         if self.model.settings.has_pods() || before.is_none_or(|before| before == address) {
             return;
         }
-        let fill = own_addresses(&address.to_string(), self.model.variant);
-        for relation in self.model.relations.values_mut() {
-            if relation.scope.contains(name)
+        self.publish_addresses(name);
+    }
+
+    /// Writes a unit's current addresses to its databags.
+    pub fn publish_addresses(&mut self, name: &str) {
+        let ids: Vec<u64> = self.model.relations.keys().copied().collect();
+        for id in ids {
+            if let Some(fill) = self.addresses_in(name, id)
+                && let Some(relation) = self.model.relations.get_mut(&id)
+                && relation.scope.contains(name)
                 && let Some(bag) = relation.units.get_mut(name)
             {
                 bag.apply(&fill);
             }
         }
+    }
+
+    /// Returns the addresses for a unit's databag in a relation.
+    fn addresses_in(&self, name: &str, relation: u64) -> Option<Map> {
+        let unit = self.model.units.get(name)?;
+        let endpoint = self
+            .model
+            .relations
+            .get(&relation)?
+            .own(&unit.application)?;
+        let address = self.model.ingress(unit, &endpoint.name);
+        Some(own_addresses(&address.to_string(), self.model.variant))
     }
 
     /// Lets a unit leave a relation's scope; its databag stays readable.
@@ -333,7 +353,7 @@ fn own_addresses(address: &str, variant: Variant) -> Map {
     fill
 }
 
-/// Returns the hash whose change raises `config-changed`: options, trust and address.
+/// Returns the hash whose change raises `config-changed`: options, trust, address and bindings.
 #[must_use]
 pub fn settings_hash(model: &Model, name: &str) -> String {
     let Some((unit, application)) = model.unit(name) else {
@@ -347,6 +367,9 @@ pub fn settings_hash(model: &Model, name: &str) -> String {
     digest.update(text);
     digest.update([u8::from(application.trust)]);
     digest.update(model.address(unit).octets());
+    for (endpoint, space) in &application.bindings {
+        digest.update(format!("{endpoint}={space} "));
+    }
     hex(&digest.finalize())
 }
 

@@ -268,7 +268,9 @@ fn application(model: &Model, name: &str, app: &Application) -> ApplicationRepor
             units
         },
         version: app.version.clone(),
-        endpoint_bindings: endpoints.map(|name| (name, "alpha".to_owned())).collect(),
+        endpoint_bindings: endpoints
+            .map(|name| (name.clone(), super::spaces::of(app, &name).to_owned()))
+            .collect(),
     }
 }
 

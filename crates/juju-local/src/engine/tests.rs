@@ -56,6 +56,7 @@ impl Bench {
             storage: Map::new(),
             resources: BTreeMap::new(),
             trust: false,
+            bindings: Map::new(),
             force: false,
             attach_storage: Vec::new(),
         };

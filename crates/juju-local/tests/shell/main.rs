@@ -16,6 +16,7 @@ mod local;
 mod models;
 mod other_models;
 mod secrets;
+mod spaces;
 mod subordinates;
 mod teardown;
 mod terminal;

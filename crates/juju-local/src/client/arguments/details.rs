@@ -43,6 +43,12 @@ pub struct Deploy {
     /// Detached storage for the unit
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     pub attach_storage: Vec<String>,
+    /// Spaces of endpoints, such as "internal db=public"; a space alone is for all other endpoints
+    #[arg(long, value_name = "[ENDPOINT=]SPACE…")]
+    pub bind: Vec<String>,
+    /// Accepted for compatibility; units have all spaces, processors and memory of this machine
+    #[arg(long)]
+    pub constraints: Option<String>,
     /// Trust the application
     #[arg(long)]
     pub trust: bool,

@@ -242,6 +242,25 @@ pub enum Command {
         #[arg(long, default_value = "tabular")]
         format: Format,
     },
+    /// List spaces
+    Spaces {
+        /// Form of the output
+        #[arg(long, default_value = "tabular")]
+        format: Format,
+    },
+    /// Add a space, in which every unit has another address
+    AddSpace {
+        /// Name
+        name: String,
+    },
+    /// Bind endpoints of an application to other spaces
+    Bind {
+        /// Application
+        application: String,
+        /// The space of an endpoint, or of all others
+        #[arg(required = true, value_name = "[ENDPOINT=]SPACE")]
+        bindings: Vec<String>,
+    },
     /// Simulate faults and change settings, for tests (not in Juju)
     Handle {
         /// Which.

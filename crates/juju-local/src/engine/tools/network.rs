@@ -51,7 +51,7 @@ pub fn network_get(call: &mut Call<'_>) -> Result<String, Fault> {
             "binding name {binding:?} not defined by the unit's charm"
         ));
     }
-    let address = call.model().address(unit);
+    let address = call.model().bind_address(unit, &binding);
     let [first, second, third, _] = address.octets();
     let pods = call.model().settings.has_pods();
     let (interface, mac) = match (pods, address.is_loopback()) {
@@ -59,7 +59,7 @@ pub fn network_get(call: &mut Call<'_>) -> Result<String, Fault> {
         (false, true) => ("lo", "00:00:00:00:00:00"),
         (false, false) => ("eth0", "00:00:00:00:00:00"),
     };
-    let ingress = call.model().ingress(unit).to_string();
+    let ingress = call.model().ingress(unit, &binding).to_string();
     let (ip, subnet) = (address.to_string(), format!("{ingress}/32"));
     let names = [
         "bind-address",
