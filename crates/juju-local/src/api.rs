@@ -241,8 +241,8 @@ pub enum Request {
     Refresh {
         /// Application.
         application: String,
-        /// Charm directory or archive, absolute.
-        path: PathBuf,
+        /// Charm directory or archive, absolute; `None` keeps the files.
+        path: Option<PathBuf>,
         /// Also on units whose hook has failed.
         force_units: bool,
         /// Resource name to absolute file path.
@@ -254,6 +254,12 @@ pub enum Request {
     AddSpace(String),
     /// Binds endpoints of an application to spaces, like [`Deploy::bindings`]. Answer: [`Response::Done`].
     Bind(String, BTreeMap<String, String>),
+    /// Asks for the past statuses of a unit. Answer: [`Response::StatusLog`].
+    StatusLog(String),
+    /// Asks how to reach the machine of a unit, or of `<application>/leader`. Answer: [`Response::Shell`].
+    Shell(String),
+    /// Sets whether an application is exposed. Answer: [`Response::Done`].
+    Expose(String, bool),
     /// Simulates a fault or changes a setting, for tests. Answer: [`Response::Done`].
     Handle(Handle),
     /// Ends all processes, removes all files and stops the engine. Answer: [`Response::Done`].
@@ -425,6 +431,10 @@ pub enum Response {
     Secrets(Vec<SecretReport>),
     /// The names of spaces, with their subnets if they are known.
     Spaces(Vec<(String, Option<String>)>),
+    /// Past statuses, the oldest first.
+    StatusLog(Vec<PastStatus>),
+    /// The way to a unit's machine.
+    Shell(Shell),
     /// A JSON document in Juju's format.
     Value(Value),
     /// The result of a hook tool or of `juju-exec`.
@@ -562,4 +572,35 @@ pub struct SecretReport {
     pub access: Vec<String>,
     /// Content, when revealed.
     pub content: Option<BTreeMap<String, String>>,
+}
+
+/// A status that a unit has had.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PastStatus {
+    /// `workload`, or `juju-unit` for the agent.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// Word.
+    pub status: String,
+    /// Message.
+    pub message: String,
+    /// When it began, `01 Aug 2026 10:11:12Z`.
+    pub since: String,
+}
+
+/// How to run shell text on a unit's machine.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Shell {
+    /// Program.
+    pub program: PathBuf,
+    /// Arguments, which the shell text follows.
+    pub arguments: Vec<String>,
+    /// Working directory.
+    pub directory: PathBuf,
+    /// Directory with `juju-exec`.
+    pub tools: PathBuf,
+    /// `NAME=value` entries that mark the unit's processes, so that they end with its machine.
+    pub environment: Vec<String>,
+    /// Whether the unit runs directly on this machine.
+    pub is_here: bool,
 }

@@ -220,3 +220,6 @@ pub const PROGRESS_PAUSE: Duration = Duration::from_secs(30);
 
 /// Free bytes below which a disk counts as full: file systems refuse writes shortly before the last block is used.
 pub const DISK_FREE_MIN: u64 = 1024 * 1024;
+
+/// Size in bytes at which `status.log` is rotated: some thousand statuses, which are read at once. One older file is kept.
+pub const STATUS_LOG_MAX: u64 = 1024 * 1024;

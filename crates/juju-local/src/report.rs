@@ -136,7 +136,7 @@ pub struct ApplicationReport {
     /// Charm's version.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub charm_version: String,
-    /// Always false here.
+    /// Whether it is exposed.
     pub exposed: bool,
     /// `dying`; empty when alive.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -247,7 +247,7 @@ fn removing_text(removing: &Removing) -> String {
 pub fn refresh(model: &Model, given: Refresh) -> Done {
     let request = Request::Refresh {
         application: given.application.clone(),
-        path: charm_path(&given.path)?,
+        path: Some(charm_path(&given.path)?),
         force_units: given.force_units,
         resources: input::resources(given.resource)?,
     };
@@ -261,6 +261,72 @@ pub fn refresh(model: &Model, given: Refresh) -> Done {
         "Added local charm {charm:?}, revision {revision}, to the model"
     ));
     waits(model, &given.wait, &Goal::Ready(vec![given.application]))
+}
+
+/// Replaces a resource. The units get `upgrade-charm`.
+///
+/// # Errors
+///
+/// If the file cannot be used, the engine refuses, or the wait fails.
+pub fn attach_resource(model: &Model, given: arguments::AttachResource) -> Done {
+    model.order(&Request::Refresh {
+        application: given.application.clone(),
+        path: None,
+        force_units: false,
+        resources: input::resources(vec![given.resource])?,
+    })?;
+    waits(model, &given.wait, &Goal::Ready(vec![given.application]))
+}
+
+/// Removes machines. Each has a unit, and ends with it.
+///
+/// # Errors
+///
+/// If a machine does not exist, the removal is not forced, or the wait fails.
+pub fn remove_machine(model: &Model, given: &arguments::RemoveMachine) -> Done {
+    let report = super::status::fetch(model)?;
+    let mut units = Vec::new();
+    for machine in &given.machines {
+        let Some((_, unit, _)) = report.units().find(|(.., unit)| unit.machine == *machine) else {
+            bail!("machine {machine} not found; a machine is removed with its unit");
+        };
+        if !given.removal.force {
+            bail!(
+                "cannot remove machine {machine}: it has unit {unit}; remove the unit, or add --force"
+            );
+        }
+        units.push(unit.clone());
+    }
+    let request = Request::RemoveUnit {
+        units: units.clone(),
+        how: removal(&given.removal),
+    };
+    remove(model, &request, units, &given.wait)
+}
+
+/// Grants or withdraws trust.
+///
+/// # Errors
+///
+/// If the engine refuses.
+pub fn trust(model: &Model, given: arguments::Trust) -> Done {
+    model.order(&Request::SetConfig {
+        application: given.application,
+        set: [("trust".to_owned(), (!given.remove).to_string())].into(),
+        reset: Vec::new(),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Sets whether an application is exposed.
+///
+/// # Errors
+///
+/// If the engine refuses.
+pub fn expose(model: &Model, application: String, exposed: bool) -> Done {
+    model.order(&Request::Expose(application, exposed))?;
+    output::note("There is no firewall here: who can reach the units does not change.");
+    Ok(ExitCode::SUCCESS)
 }
 
 fn two(endpoints: Vec<String>) -> Result<[String; 2]> {

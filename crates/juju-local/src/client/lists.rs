@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Done;
+use super::arguments::ShowStatusLog;
 use super::connect::{Model, unexpected};
 use super::output::{self, Format};
 use super::table::{Table, colours, plain, status};
@@ -74,4 +75,27 @@ pub fn spaces(model: &Model, format: Format) -> Done {
         table.row(vec![plain(name), plain(subnet.unwrap_or_default())]);
     }
     print(&table, &json!({ "spaces": spaces }), format)
+}
+
+/// Lists the last statuses of a unit.
+///
+/// # Errors
+///
+/// If there is no such unit.
+pub fn status_log(model: &Model, given: ShowStatusLog) -> Done {
+    let Response::StatusLog(mut all) = model.ask(&Request::StatusLog(given.unit))? else {
+        return unexpected();
+    };
+    all.retain(|past| given.kind == "unit" || past.kind == given.kind);
+    let last = &all[all.len().saturating_sub(given.count)..];
+    let mut table = Table::new(&["Time", "Type", "Status", "Message"]);
+    for past in last {
+        table.row(vec![
+            plain(&past.since),
+            plain(&past.kind),
+            status(&past.status),
+            plain(&past.message),
+        ]);
+    }
+    print(&table, &last, given.format)
 }

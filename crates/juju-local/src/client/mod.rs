@@ -11,7 +11,7 @@
 //! | `wait`, `progress` | waiting for units, and what is shown meanwhile |
 //! | `live` | text on a terminal that is replaced in place |
 //! | `status`, `table` | the tables of `status` and their layout |
-//! | `secrets`, `storage`, `debug_log` | the commands of these names |
+//! | `secrets`, `ssh`, `storage`, `debug_log` | the commands of these names |
 //! | `output` | JSON, YAML, and text output that tolerates a closed pipe |
 
 mod arguments;
@@ -27,6 +27,7 @@ mod progress;
 #[cfg(test)]
 mod properties;
 mod secrets;
+mod ssh;
 mod status;
 mod storage;
 mod table;
@@ -143,6 +144,13 @@ fn send(model: &connect::Model, command: Command) -> Done {
             application,
             bindings,
         } => commands::bind(model, application, &bindings),
+        Command::Expose(given) => commands::expose(model, given.application, true),
+        Command::Unexpose { application } => commands::expose(model, application, false),
+        Command::Trust(given) => commands::trust(model, given),
+        Command::AttachResource(given) => commands::attach_resource(model, given),
+        Command::RemoveMachine(given) => commands::remove_machine(model, &given),
+        Command::ShowStatusLog(given) => lists::status_log(model, given),
+        Command::Ssh { unit, command } => ssh::ssh(model, &unit, &command),
         Command::Handle { handle } => commands::handle(model, handle),
         Command::Destroy { no_prompt } => commands::destroy(model, no_prompt),
     }

@@ -137,6 +137,7 @@ fn adopt(
         resources,
         trust,
         bindings: wanted.bindings.clone(),
+        exposed: false,
         next_unit: 0,
         hosts: BTreeSet::new(),
         lease: None,
@@ -378,7 +379,7 @@ pub fn add_unit(
     Ok(name)
 }
 
-/// Puts other charm files in place.
+/// Puts other charm files in place, or only other resources if there is no `path`.
 ///
 /// # Errors
 ///
@@ -386,17 +387,23 @@ pub fn add_unit(
 pub fn refresh(
     engine: &Arc<Engine>,
     name: &str,
-    path: &Path,
+    path: Option<&Path>,
     force_units: bool,
     resources: &BTreeMap<String, PathBuf>,
 ) -> Result<Response, String> {
-    find::application(&engine.lock().model, name)?;
+    let current = find::application(&engine.lock().model, name)?.revision;
     let staging = engine
         .paths
         .root
         .join("charms")
         .join(format!("staging-{}", super::state::random_hex(8)));
-    let result = stage(&staging, path).and_then(|charm| {
+    let staged = match path {
+        Some(path) => stage(&staging, path),
+        None => charm::copy_stored(&engine.paths.charm(name, current), &staging)
+            .and_then(|_| Charm::read(&staging))
+            .map_err(|error| chain(&error)),
+    };
+    let result = staged.and_then(|charm| {
         let mut state = engine.lock();
         let app = find::application(&state.model, name)?;
         if app.charm.metadata.name != charm.metadata.name {

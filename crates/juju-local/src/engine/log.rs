@@ -8,8 +8,6 @@ use std::sync::{Mutex, PoisonError};
 
 use jiff::Timestamp;
 
-use crate::limits::DEBUG_LOG_MAX;
-
 use super::model::tag;
 
 /// Writes a line to the engine's own log. Unlike `eprintln!`, it does not panic on a full disk.
@@ -17,19 +15,21 @@ pub fn note(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// The log file. It is rotated when it exceeds its bound.
+/// A log file. It is rotated when it exceeds its bound.
 #[derive(Debug)]
-pub struct DebugLog {
+pub struct Log {
     path: PathBuf,
+    bytes_max: u64,
     file: Mutex<Option<(File, u64)>>,
 }
 
-impl DebugLog {
+impl Log {
     /// Creates a log that opens its file at the first line.
     #[must_use]
-    pub fn new(path: PathBuf) -> Self {
+    pub fn new(path: PathBuf, bytes_max: u64) -> Self {
         Self {
             path,
+            bytes_max,
             file: Mutex::new(None),
         }
     }
@@ -42,8 +42,23 @@ impl DebugLog {
             "{entity}: {time} {level} {logger} {}\n",
             text.trim_end_matches('\n')
         );
+        self.append(&line);
+    }
+
+    /// Returns all text that is kept, the oldest first.
+    pub fn read(&self) -> String {
+        let files = [&self.path.with_extension("log.1"), &self.path];
+        let bytes = files.map(|path| fs::read(path).unwrap_or_default());
+        String::from_utf8_lossy(&bytes.concat()).into_owned()
+    }
+
+    /// Appends a line that includes its end. Errors are ignored.
+    pub fn append(&self, line: &str) {
         let mut slot = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        if slot.as_ref().is_some_and(|(_, size)| *size > DEBUG_LOG_MAX) {
+        if slot
+            .as_ref()
+            .is_some_and(|(_, size)| *size > self.bytes_max)
+        {
             *slot = None;
             let _ = fs::rename(&self.path, self.path.with_extension("log.1"));
         }

@@ -13,6 +13,7 @@
 //! | `clock` | leases, removals and timers |
 //! | `reboot` | units that lost their processes while no engine ran |
 //! | `removal` | removal of units, applications, relations and storage |
+//! | `history` | the past statuses of units |
 //! | `hook` | hooks and their names |
 //! | `secrets`, `secret_uri` | owners, readers and revisions of secrets, and their names |
 //! | `other_models`, `remote` | relations across models |
@@ -31,6 +32,7 @@ mod deploy;
 mod driver;
 mod find;
 mod handles;
+mod history;
 mod home;
 mod hook;
 mod hooks;

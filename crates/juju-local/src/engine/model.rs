@@ -251,6 +251,10 @@ impl Settings {
 
 /// An application.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "independent choices of the user"
+)]
 pub struct Application {
     /// What its charm declares.
     pub charm: Charm,
@@ -272,6 +276,9 @@ pub struct Application {
     pub resources: BTreeMap<String, PathBuf>,
     /// Whether it is trusted.
     pub trust: bool,
+    /// Whether it is exposed. There is no firewall that this opens.
+    #[serde(default)]
+    pub exposed: bool,
     /// Space by endpoint; the empty name stands for all other endpoints.
     #[serde(default)]
     pub bindings: Map,

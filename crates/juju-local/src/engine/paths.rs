@@ -49,6 +49,12 @@ impl Paths {
         self.root.join("debug.log")
     }
 
+    /// The past statuses of units.
+    #[must_use]
+    pub fn status_log(&self) -> PathBuf {
+        self.root.join("status.log")
+    }
+
     /// Unpacked files of a revision of an application's charm.
     #[must_use]
     pub fn charm(&self, application: &str, revision: u32) -> PathBuf {
@@ -131,6 +137,8 @@ impl Paths {
             "tools",
             "debug.log",
             "debug.log.1",
+            "status.log",
+            "status.log.1",
             "model.json",
             "model.json.new",
             "engine.socket",

@@ -1,21 +1,23 @@
 //! Handles the requests of the command line.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::api::{ConfigReport, OptionReport, Removal, Removing, Request, Response};
+use crate::api::{ConfigReport, OptionReport, Removal, Removing, Request, Response, Shell};
 
 use super::commit::add_storage;
 use super::deploy;
 use super::find;
-use super::model::{Life, Model};
+use super::home::Home;
+use super::model::{Life, Machine, Model, Unit};
 use super::relations::{integrate, remove_relation};
 use super::resolver::{Resolution, Step};
-use super::scheduling::{cancel, exec, operations, run, some_tasks};
-use super::state::{Engine, random};
+use super::scheduling::{cancel, exec, expand, operations, run, some_tasks};
+use super::state::{Engine, State, random};
 use super::storage::{attach, detach, make_storage, remove_storage, wanted_storage};
 use super::{handles, offers, removal, spaces, status, user_secrets};
 
@@ -34,12 +36,21 @@ pub fn answer(engine: &Arc<Engine>, request: Request) -> Result<Response, String
             force_units,
             resources,
         } => {
-            return deploy::refresh(engine, &application, &path, force_units, &resources);
+            return deploy::refresh(
+                engine,
+                &application,
+                path.as_deref(),
+                force_units,
+                &resources,
+            );
         }
         _ => {}
     }
-    let mut state = engine.lock();
-    let state = &mut *state;
+    answer_locked(engine, &mut engine.lock(), request)
+}
+
+/// Answers a request that is quick enough to hold the lock throughout.
+fn answer_locked(engine: &Engine, state: &mut State, request: Request) -> Result<Response, String> {
     refuse_for_pods(&state.model, &request)?;
     let response = match request {
         Request::Status | Request::Storage => {
@@ -90,6 +101,13 @@ pub fn answer(engine: &Arc<Engine>, request: Request) -> Result<Response, String
         Request::Spaces => return Ok(spaces::list(&state.model)),
         Request::AddSpace(name) => spaces::add(engine, state, &name)?,
         Request::Bind(application, bindings) => spaces::bind(state, &application, bindings)?,
+        Request::StatusLog(unit) => {
+            return Ok(Response::StatusLog(
+                engine.history.of(one_unit(&state.model, unit)?),
+            ));
+        }
+        Request::Shell(unit) => return shell(engine, &state.model, unit),
+        Request::Expose(application, exposed) => expose(&mut state.model, &application, exposed)?,
         Request::CancelTasks { ids } => cancel(&mut state.model, &ids)?,
         Request::Resolved {
             units,
@@ -123,6 +141,47 @@ pub fn answer(engine: &Arc<Engine>, request: Request) -> Result<Response, String
     };
     engine.save(state);
     Ok(response)
+}
+
+/// Finds a unit by its name, or as `<application>/leader`.
+fn one_unit(model: &Model, name: String) -> Result<&Unit, String> {
+    let name = expand(model, &[name])?.concat();
+    model
+        .units
+        .get(&name)
+        .ok_or_else(|| format!("unit {name:?} not found"))
+}
+
+fn shell(engine: &Engine, model: &Model, unit: String) -> Result<Response, String> {
+    let unit = one_unit(model, unit)?;
+    let name = &unit.name;
+    if unit.state != Machine::Up || unit.cut || unit.agent.current == "allocating" {
+        return Err(format!(
+            "cannot connect to {name}: its machine does not answer; see `juju-local status`"
+        ));
+    }
+    let (shell, directory) = (Path::new("/bin/sh"), engine.paths.agent(name));
+    let home = Home::of(engine, model, name);
+    let (program, arguments) = match &home {
+        Some(home) => home.wrap(shell, &["-c"], &directory),
+        None => (shell.to_owned(), vec!["-c".to_owned()]),
+    };
+    Ok(Response::Shell(Shell {
+        program,
+        arguments,
+        directory,
+        tools: engine.paths.tools(name),
+        environment: removal::unit_marks(engine, model, name).environment,
+        is_here: home.is_none(),
+    }))
+}
+
+fn expose(model: &mut Model, name: &str, exposed: bool) -> Result<Response, String> {
+    let application = model.applications.get_mut(name);
+    application
+        .ok_or_else(|| format!("application {name:?} not found"))?
+        .exposed = exposed;
+    Ok(Response::Done)
 }
 
 /// Describes the actions of an application.

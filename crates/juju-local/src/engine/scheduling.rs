@@ -14,7 +14,11 @@ use super::model::{Model, application_of};
 use super::{processes, tasks};
 
 /// Replaces `<application>/leader` by the leading unit.
-fn expand(model: &Model, units: &[String]) -> Result<Vec<String>, String> {
+///
+/// # Errors
+///
+/// If a unit does not exist, or an application has no leader.
+pub fn expand(model: &Model, units: &[String]) -> Result<Vec<String>, String> {
     if units.is_empty() {
         return Err("no unit specified".to_owned());
     }

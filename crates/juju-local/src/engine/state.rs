@@ -11,9 +11,11 @@ use std::time::{Duration, Instant};
 use sha2::{Digest as _, Sha256};
 
 use crate::api::{JujuExecCall, ToolEnd};
+use crate::limits::DEBUG_LOG_MAX;
 
 use super::context::Context;
-use super::log::{self, DebugLog};
+use super::history::History;
+use super::log::{self, Log};
 use super::model::{Life, Map, Model, Variant};
 use super::paths::Paths;
 use super::pods::Cluster;
@@ -28,7 +30,9 @@ pub struct Engine {
     /// The program that the tools' links point to.
     pub program: PathBuf,
     /// The model's log.
-    pub log: DebugLog,
+    pub log: Log,
+    /// The past statuses of units.
+    pub history: History,
     /// What all pods share.
     pub cluster: Mutex<Cluster>,
     /// Whether the last attempt to save the model has failed.
@@ -96,7 +100,8 @@ impl Engine {
     /// Creates an engine for a model.
     #[must_use]
     pub fn new(paths: Paths, program: PathBuf, model: Model) -> Self {
-        let log = DebugLog::new(paths.debug_log());
+        let log = Log::new(paths.debug_log(), DEBUG_LOG_MAX);
+        let history = History::new(&paths);
         let state = State {
             model,
             contexts: BTreeMap::new(),
@@ -118,6 +123,7 @@ impl Engine {
             paths,
             program,
             log,
+            history,
             cluster: Mutex::default(),
             unsaved: AtomicBool::new(false),
             state: Mutex::new(state),
@@ -133,6 +139,7 @@ impl Engine {
     /// Saves the model and wakes all agents. A failure to save is logged once, and the clock tries again.
     pub fn save(&self, state: &State) {
         if !state.ending {
+            self.history.record(&state.model);
             let saved = self.paths.save(&state.model);
             let known = self.unsaved.swap(saved.is_err(), Ordering::Relaxed);
             if !known && let Err(error) = saved {

@@ -58,7 +58,7 @@ fn unless_outdated(status: &Status, rebooting_since: Option<Timestamp>) -> Statu
 }
 
 /// Returns what is shown of a unit's two statuses.
-fn shown(model: &Model, unit: &Unit) -> (StatusText, StatusText) {
+pub fn shown(model: &Model, unit: &Unit) -> (StatusText, StatusText) {
     let mut workload = unless_outdated(&unit.workload, unit.rebooting_since);
     let mut agent = text(&unit.agent);
     if unit.rebooting_since.is_some() && agent.current == "idle" {
@@ -257,7 +257,7 @@ fn application(model: &Model, name: &str, app: &Application) -> ApplicationRepor
         charm_name: app.charm.metadata.name.clone(),
         charm_rev: app.revision,
         charm_version: app.charm.version.clone(),
-        exposed: false,
+        exposed: app.exposed,
         life: app.life.word(),
         application_status: status,
         relations,

@@ -8,6 +8,7 @@ fn charm_and_workload_share_network_and_storage_and_nothing_else() {
     let seen = "hostname; hostname -f; id -u; cat /proc/1/comm";
     let own = "app-0\napp-0.app-endpoints.state.svc.cluster.local\n";
     assert_eq!(pods.exec("app/0", seen), format!("{own}0\npebble\n"));
+    assert_eq!(pods.ok(&["ssh", "app/0", seen]), pods.exec("app/0", seen));
     assert_eq!(
         pods.within("app/0", &format!("{seen}; ls /tmp | wc -l")),
         format!("{own}10001\npebble\n0\n")

@@ -366,3 +366,85 @@ fn sources_are_refused_until_their_program_is_built() {
     write("operator", "");
     local.ok(&deploy);
 }
+
+#[test]
+fn ssh_runs_commands_outside_of_hooks_while_the_machine_runs() {
+    let local = Local::deployed("4.0", 1);
+    assert_eq!(
+        local.ok(&["ssh", "app/leader", "--", "ls", "-d", "cha*"]),
+        "charm\n"
+    );
+    assert_eq!(
+        local.ok(&["ssh", "app/0", "juju-exec app/0 config-get count"]),
+        "3\n"
+    );
+    assert_eq!(
+        local.run(&["ssh", "app/0", "exit 7"]).status.code(),
+        Some(7)
+    );
+    // A program that does not exist, so that a failure of this test does no harm.
+    assert!(
+        local
+            .refused(&["ssh", "app/0", "/nowhere/reboot"])
+            .contains("handle reboot app/0")
+    );
+    local.ok(&["handle", "kill", "app/0"]);
+    assert!(
+        local
+            .refused(&["ssh", "app/0", "true"])
+            .contains("does not answer")
+    );
+}
+
+#[test]
+fn the_status_log_has_each_change_once_and_survives_the_engine() {
+    let local = Local::deployed("4.0", 2);
+    local.exec(
+        "app/0",
+        "status-set waiting one; status-set waiting one; status-set active two",
+    );
+    local.exec("app/1", "status-set active other");
+    local.ok(&["handle", "crash-engine"]);
+    let log = local.ok(&["show-status-log", "app/0", "--type", "workload", "-n", "3"]);
+    let messages: Vec<_> = log
+        .lines()
+        .filter_map(|line| line.rsplit(' ').next())
+        .collect();
+    assert_eq!(messages, ["Message", "ready", "one", "two"]);
+    local.ok(&["handle", "kill", "app/0"]);
+    let log = local.ok(&["show-status-log", "app/0", "-n", "99"]);
+    assert!(
+        log.contains("running install hook") && log.contains("juju-unit  lost"),
+        "{log}"
+    );
+}
+
+#[test]
+fn trust_exposure_resources_and_machines_have_their_commands() {
+    let local = Local::deployed("4.0", 1);
+    for (flag, command, on) in [
+        ("--scope=cluster", "expose", true),
+        ("--remove", "unexpose", false),
+    ] {
+        local.ok(&["trust", "app", flag]);
+        assert_eq!(local.ok(&["config", "app", "trust"]), format!("{on}\n"));
+        local.ok(&[command, "app"]);
+        assert_eq!(local.status()["applications"]["app"]["exposed"], on);
+    }
+    let file = local.scratch().join("tool.bin");
+    std::fs::write(&file, "new\n").unwrap();
+    local.ok(&[
+        "attach-resource",
+        "app",
+        &format!("tool={}", file.display()),
+    ]);
+    local.until_event("app/0", "upgrade-charm");
+    assert_eq!(local.exec("app/0", "cat $(resource-get tool)"), "new\n");
+    assert!(
+        local
+            .refused(&["remove-machine", "0"])
+            .contains("it has unit app/0")
+    );
+    local.ok(&["remove-machine", "--force", "0", "--wait"]);
+    assert!(local.unit("app/0").is_null());
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::super::input::{duration, pair};
-use super::super::output::Document;
+use super::super::output::{Document, Format};
 use crate::limits::{TASK_WAIT_DEFAULT, WAIT_DEFAULT};
 
 /// How long to wait, if at all.
@@ -364,6 +364,72 @@ pub struct ShowSecret {
     /// Form of the output
     #[arg(long, default_value = "yaml")]
     pub format: Document,
+}
+
+/// Exposes an application.
+#[derive(Debug, Args)]
+pub struct Expose {
+    /// Application
+    pub application: String,
+    /// Accepted for compatibility; all spaces can reach each other
+    #[arg(long, value_name = "SPACES")]
+    pub to_spaces: Option<String>,
+}
+
+/// Trusts an application.
+#[derive(Debug, Args)]
+pub struct Trust {
+    /// Application
+    pub application: String,
+    /// Withdraw the trust
+    #[arg(long)]
+    pub remove: bool,
+    /// Accepted for compatibility; there is only one scope
+    #[arg(long, value_parser = ["cluster"])]
+    pub scope: Option<String>,
+}
+
+/// Replaces a resource.
+#[derive(Debug, Args)]
+pub struct AttachResource {
+    /// Application
+    pub application: String,
+    /// Resource file
+    #[arg(value_name = "NAME=FILE", value_parser = pair)]
+    pub resource: (String, String),
+    /// How long to wait.
+    #[command(flatten)]
+    pub wait: Wait,
+}
+
+/// Removes machines.
+#[derive(Debug, Args)]
+pub struct RemoveMachine {
+    /// Machines, such as 0
+    #[arg(required = true)]
+    pub machines: Vec<String>,
+    /// How.
+    #[command(flatten)]
+    pub removal: Removal,
+    /// How long to wait.
+    #[command(flatten)]
+    pub wait: Wait,
+}
+
+/// Shows past statuses.
+#[derive(Debug, Args)]
+pub struct ShowStatusLog {
+    /// Unit
+    pub unit: String,
+    /// Show this many of the last statuses
+    #[arg(short = 'n', default_value_t = 20, value_name = "N")]
+    pub count: usize,
+    /// Statuses of the workload, of the agent (juju-unit), or both (unit)
+    #[arg(long = "type", default_value = "unit", value_parser = ["unit", "workload", "juju-unit"])]
+    pub kind: String,
+    /// Form of the output
+    #[arg(long, default_value = "tabular")]
+    pub format: Format,
 }
 
 /// Simulated faults and settings for tests.

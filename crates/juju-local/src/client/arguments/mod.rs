@@ -11,9 +11,10 @@ use clap::{Parser, Subcommand};
 use super::output::{Document, Format};
 
 pub use details::{
-    AddSecret, AddUnit, Config, DebugLog, Deploy, Exec, Handle, Refresh, Removal,
-    RemoveApplication, RemoveUnit, Run, ScaleApplication, ShowSecret, Status, StatusFormat,
-    TaskFormat, TaskOptions, UpdateSecret, Wait, WaitFor,
+    AddSecret, AddUnit, AttachResource, Config, DebugLog, Deploy, Exec, Expose, Handle, Refresh,
+    Removal, RemoveApplication, RemoveMachine, RemoveUnit, Run, ScaleApplication, ShowSecret,
+    ShowStatusLog, Status, StatusFormat, TaskFormat, TaskOptions, Trust, UpdateSecret, Wait,
+    WaitFor,
 };
 
 const AFTER_HELP: &str = "\
@@ -109,6 +110,16 @@ pub enum Command {
         /// Form of the output
         #[arg(long, default_value = "yaml")]
         format: Document,
+    },
+    /// Show the past statuses of a unit
+    ShowStatusLog(ShowStatusLog),
+    /// Open a shell or run a command on a unit's machine, outside of any hook
+    Ssh {
+        /// Unit (or APPLICATION/leader)
+        unit: String,
+        /// The command; a shell if none is given
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        command: Vec<String>,
     },
     /// Run an action on units
     Run(Run),
@@ -261,6 +272,19 @@ pub enum Command {
         #[arg(required = true, value_name = "[ENDPOINT=]SPACE")]
         bindings: Vec<String>,
     },
+    /// Mark an application as exposed; there is no firewall here
+    Expose(Expose),
+    /// Revert expose
+    Unexpose {
+        /// Application
+        application: String,
+    },
+    /// Trust an application
+    Trust(Trust),
+    /// Give an application another file for a resource
+    AttachResource(AttachResource),
+    /// Remove machines with their units
+    RemoveMachine(RemoveMachine),
     /// Simulate faults and change settings, for tests (not in Juju)
     Handle {
         /// Which.
