@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
+use clap::CommandFactory as _;
 use serde_json::{Map, Value};
 
 use super::arguments::{
@@ -463,6 +464,25 @@ pub fn resolved(model: &Model, units: Vec<String>, all: bool, no_retry: bool) ->
         all,
         no_retry,
     })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the completion script for a shell.
+///
+/// # Errors
+///
+/// If it cannot be written.
+pub fn completion(shell: clap_complete::Shell) -> Done {
+    let mut script = Vec::new();
+    clap_complete::generate(
+        shell,
+        &mut arguments::Arguments::command(),
+        "juju-local",
+        &mut script,
+    );
+    // In half of its script for Bash, `clap_complete` 4.6 takes the hyphen in the program's name for a subcommand.
+    let script = String::from_utf8_lossy(&script).replace("juju__subcmd__local", "juju__local");
+    output::print(&script)?;
     Ok(ExitCode::SUCCESS)
 }
 

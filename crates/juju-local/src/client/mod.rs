@@ -151,6 +151,7 @@ fn send(model: &connect::Model, command: Command) -> Done {
         Command::RemoveMachine(given) => commands::remove_machine(model, &given),
         Command::ShowStatusLog(given) => lists::status_log(model, given),
         Command::Ssh { unit, command } => ssh::ssh(model, &unit, &command),
+        Command::Completion { shell } => commands::completion(shell),
         Command::Handle { handle } => commands::handle(model, handle),
         Command::Destroy { no_prompt } => commands::destroy(model, no_prompt),
     }

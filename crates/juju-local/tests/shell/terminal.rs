@@ -79,3 +79,23 @@ fn waiting_and_watching_replace_their_own_lines_and_no_others() {
     );
     assert_eq!(shown.matches("Controller").count(), 1, "{shown}");
 }
+
+#[test]
+fn bash_completes_commands_and_flags() {
+    let script = r#"source <("$0" completion bash)
+        COMP_WORDS=(juju-local "$@") COMP_CWORD=$#
+        $(complete -p juju-local | sed 's/.*-F //') "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"
+        echo "${COMPREPLY[@]}""#;
+    for (typed, expected) in [
+        ("depl", "deploy"),
+        ("add-unit --wa", "--wait"),
+        ("handle reb", "reboot"),
+    ] {
+        let ended = finish(
+            Command::new("bash")
+                .args(["-c", script, env!("CARGO_BIN_EXE_juju-local")])
+                .args(typed.split(' ')),
+        );
+        assert_eq!(ended.stdout.trim(), expected, "{}", ended.stderr);
+    }
+}

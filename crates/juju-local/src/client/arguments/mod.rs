@@ -285,6 +285,11 @@ pub enum Command {
     AttachResource(AttachResource),
     /// Remove machines with their units
     RemoveMachine(RemoveMachine),
+    /// Print the script that completes commands and flags in a shell
+    Completion {
+        /// Shell
+        shell: clap_complete::Shell,
+    },
     /// Simulate faults and change settings, for tests (not in Juju)
     Handle {
         /// Which.
