@@ -22,7 +22,7 @@ use super::{
 use crate::{
     apply::{self, PRIVATE},
     clients::{sentinel_client, server_client},
-    context::{Context, shown, unix_now},
+    context::{Context, PEERS, REDIS, shown, unix_now},
     limits::{CLIENT_REQUESTS_MAX, CLIENT_USERS_MAX, GRANT_PAUSE, GRANT_TRIES},
     observe::{self, within_limit},
 };
@@ -40,7 +40,7 @@ use valkey::{
     configuration::{client_user, request_id, sentinel_client_user},
     limits::{SENTINEL_PORT, SENTINEL_TLS_PORT, SERVER_PORT, SERVER_TLS_PORT},
 };
-use workload::Backend as _;
+use workload::{Backend as _, PebbleWorkload};
 
 /// The endpoint in the charm's metadata.
 const ENDPOINT: &str = "valkey-client";
@@ -177,7 +177,7 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
     for trouble in &troubles {
         warn!(
             reason = trouble,
-            "An application gets no user or no new endpoints"
+            "An application may be unable to use the servers"
         );
     }
     ctx.clients_note = (!troubles.is_empty()).then(|| troubles.join("; "));
@@ -256,7 +256,40 @@ async fn try_keep(
             troubles.push(shown(&format!("{}: {error}", client.relation)));
         }
     }
+    if !clients.is_empty() {
+        troubles.extend(other_space(ctx, ENDPOINT).await);
+    }
+    if ctx.is_open() {
+        troubles.extend(other_space(ctx, REDIS).await);
+    }
     Ok(())
+}
+
+/// Returns advice if an endpoint for clients is bound to a space in which the servers don't listen.
+///
+/// A Sentinel names only one address for each server, so clients get those of the peer relation in any case. They work
+/// if there is a route between the spaces, which the charm cannot know.
+async fn other_space(ctx: &Context, endpoint: &str) -> Option<String> {
+    // Pods have no spaces.
+    if PebbleWorkload::is_possible() {
+        return None;
+    }
+    let network = ctx.tools.network_get(endpoint, None).await;
+    let network = network
+        .inspect_err(|error| warn!(endpoint, %error, "Cannot check the space of an endpoint"))
+        .ok()?;
+    // Not the ingress address: on public clouds it differs from the unit's own within one space.
+    let mut bound = network
+        .bind_addresses
+        .iter()
+        .flat_map(|device| &device.addresses);
+    let differs = network.bind_address().is_some() && bound.all(|it| it.value != ctx.juju.address);
+    differs.then(|| {
+        format!(
+            "clients must reach the space of {PEERS}: run `juju bind {} {endpoint}=<that space>`",
+            ctx.juju.application
+        )
+    })
 }
 
 /// Reads what the related applications ask for. Adds what cannot be read to `troubles`.

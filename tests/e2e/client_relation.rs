@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 use testkit::{
-    hooks::{exec, kill, leader},
+    hooks::{exec, kill, leader, server_processes},
     logins,
     model::{A_UNIT, Model, SENTINEL_PORT, SERVER_PORT},
     related::{Given, deploy, deploy_from, given, wait_for_login, wait_until_idle},
@@ -237,13 +237,39 @@ fn an_application_of_another_model_gets_a_user_and_follows_the_primary() {
     old.primary().unwrap();
 }
 
+/// Checks that clients in another space get the servers' real addresses, and that the remedy in the status works.
+fn check_other_space(model: &Model, client: &Given) {
+    let advises = |expected: bool| {
+        model.wait_until(
+            &format!("the status advises to bind: {expected}"),
+            A_UNIT,
+            || {
+                let unit = model.unit(&leader(model));
+                let advice = unit.message.contains("`juju bind valkey valkey-client=");
+                (unit.workload == "active" && advice == expected)
+                    .then_some(())
+                    .ok_or(unit.message)
+            },
+        );
+    };
+    model.settled(3, A_UNIT * 3);
+    advises(true);
+    wait_until(model, &[client], true);
+    let servers = server_processes(model);
+    model.juju(&["bind", "valkey", "valkey-client=alpha"]);
+    advises(false);
+    assert_eq!(server_processes(model), servers);
+}
+
 #[test]
 fn applications_can_be_related_before_valkey_runs_and_wait_for_nobody_that_is_down() {
     let model = Model::new();
-    model.deploy(3, &[]);
+    model.juju(&["add-space", "public"]);
+    model.deploy_with("valkey", 3, &[], &["--bind", "valkey-client=public"]);
     deploy(&model, "early", &[]);
     let early = wait_for_login(&model, "early");
     early.primary().unwrap();
+    check_other_space(&model, &early);
 
     // A unit that is down gets the user when it returns.
     let settled = model.settled(3, A_UNIT * 3);

@@ -248,7 +248,8 @@ impl Model {
         self.deploy_with(application, 1, &[], &["--attach-storage", storage]);
     }
 
-    fn deploy_with(
+    /// Deploys the charm with more arguments for `deploy`. Does not wait for the units.
+    pub fn deploy_with(
         &self,
         application: &str,
         units: usize,
