@@ -1,6 +1,6 @@
 //! Applications that are related through `valkey-client` get a user of their own and follow the primary.
 
-use std::time::Instant;
+use std::{fs, os::unix::fs::PermissionsExt as _, time::Instant};
 
 use serde_json::Value;
 use testkit::{
@@ -103,13 +103,30 @@ fn check_sentinels(model: &Model, web: &Given) {
     }
 }
 
+/// Uses up numbers of relations, with an application that has so many peer relations and no unit.
+fn skip_relation_numbers(model: &Model, count: usize) {
+    let charm = tempfile::tempdir().unwrap();
+    let peers: Vec<String> = (0..count)
+        .map(|it| format!("p{it}: {{interface: p}}"))
+        .collect();
+    let metadata = format!(
+        "name: filler\nsummary: s\ndescription: d\npeers: {{{}}}",
+        peers.join(", ")
+    );
+    fs::write(charm.path().join("metadata.yaml"), metadata).unwrap();
+    model.juju(&["deploy", charm.path().to_str().unwrap(), "-n", "0"]);
+}
+
 #[test]
 fn applications_get_users_of_their_own_and_follow_the_primary() {
     let model = Model::deployed(3);
     deploy(&model, "web", &[]);
+    skip_relation_numbers(&model, 8);
     deploy(&model, "old", &["flat=true", "resource=*"]);
     let (web, old) = (wait_for_login(&model, "web"), wait_for_login(&model, "old"));
-    assert_ne!(web.user, old.user);
+    // One number begins with the other, which must not matter when the first relation is removed.
+    assert!(web.user.starts_with("relation-1-"), "{}", web.user);
+    assert_eq!(old.user, "relation-10");
     assert_eq!((web.tls.as_str(), old.tls.as_str()), ("false", "false"));
 
     check_rights(&web, &old);
@@ -195,7 +212,121 @@ fn applications_get_users_of_their_own_and_follow_the_primary() {
     // The user ends with the relation, and that of the other application stays.
     model.juju(&["remove-relation", "web:valkey", "valkey:valkey-client"]);
     wait_until(&model, &[&failed_over], false);
+    wait_until(&model, &[&old], true);
+    assert_eq!(password_in_secret(&model, &old.user), old.password);
     given(&model, "old").unwrap().primary().unwrap();
+}
+
+/// Returns the ACL lines of related applications on a server or Sentinel.
+fn client_users(wire: std::io::Result<Wire>) -> Result<Vec<String>, String> {
+    let reply = wire
+        .and_then(|mut wire| wire.call(&["ACL", "LIST"]))
+        .map_err(|error| error.to_string())?;
+    let lines = reply.list().iter().filter_map(Reply::text);
+    Ok(lines
+        .filter(|line| line.starts_with("user relation-"))
+        .collect())
+}
+
+/// Waits until `pair` has a user for each of its two requests, and no other login of an application exists.
+fn wait_for_pair(model: &Model) -> [Given; 2] {
+    let pair = model.wait_until("both requests have a user", A_UNIT * 2, || {
+        let now = given(model, "pair")?;
+        let both = now.of_request("a:*").zip(now.of_request("b:*"));
+        let pair: [Given; 2] = both.ok_or("an answer is missing")?.into();
+        // The library asks again under other ids when a new unit leads, after it has shown the previous answers.
+        let asked = exec(
+            model,
+            "pair/leader",
+            "relation-get -r $(relation-ids valkey) --app requests pair",
+        );
+        let is_current = |it: &Given| asked.contains(it.user.rsplit('-').next().unwrap());
+        pair.iter()
+            .all(is_current)
+            .then_some(pair)
+            .ok_or(asked.clone())
+    });
+    wait_until(model, &pair.each_ref(), true);
+    model.wait_until("only these two logins exist", A_UNIT, || {
+        for unit in model.units() {
+            for wire in [model.server(unit.address), model.sentinel(unit.address)] {
+                let users = client_users(wire)?;
+                if users.concat().matches(" #").count() != 2 {
+                    return Err(format!("{} has {users:?}", unit.name));
+                }
+            }
+        }
+        Ok(())
+    });
+    pair
+}
+
+/// Relates `pair`, and kills the leader's machine when the servers have a user that no databag knows yet.
+fn relate_and_lose_the_leader(model: &Model) {
+    let primary = model.settled(3, A_UNIT).primary;
+    let lost = model
+        .units()
+        .into_iter()
+        .find(|unit| unit.name != primary.name)
+        .unwrap()
+        .name;
+    model.handle(&["leader", &lost]);
+    let tools = model
+        .state()
+        .join(format!("tools/unit-{}", lost.replace('/', "-")));
+    let (tool, real) = (tools.join("secret-grant"), tools.join("real"));
+    fs::rename(&tool, &real).unwrap();
+    fs::write(&tool, "#!/bin/sh\ntouch \"$0.called\"\nexec sleep 600\n").unwrap();
+    fs::set_permissions(&tool, fs::Permissions::from_mode(0o755)).unwrap();
+    deploy(model, "pair", &["resource=a:*,b:*"]);
+    model.wait_until("the leader shares the first password", A_UNIT * 2, || {
+        fs::metadata(tool.with_extension("called")).map_err(|error| error.to_string())
+    });
+    model.handle(&["kill", &lost]);
+    assert_eq!(
+        client_users(model.server(primary.address)).unwrap().len(),
+        1
+    );
+    assert!(given(model, "pair").is_err());
+
+    model.handle(&["leader", &primary.name]);
+    wait_for_login(model, "pair").primary().unwrap();
+    fs::rename(real, tool).unwrap();
+    model.handle(&["reboot", &lost]);
+    model.settled(3, A_UNIT * 2);
+}
+
+#[test]
+fn each_request_has_one_login_after_a_lost_leader_and_a_client_without_units() {
+    let model = Model::deployed(3);
+    relate_and_lose_the_leader(&model);
+    let pair = wait_for_pair(&model);
+    for (login, [own, other]) in pair.iter().zip([["a:1", "b:1"], ["b:1", "a:1"]]) {
+        let mut wire = login.primary().unwrap();
+        assert_eq!(
+            wire.call(&["SET", own, "x"]).unwrap().text().as_deref(),
+            Some("OK")
+        );
+        assert!(is_denied(&mut wire, &["GET", other]));
+    }
+
+    // The users stay while the application has no unit, and its next unit finds the data on another primary.
+    model.juju(&["remove-unit", "pair/0"]);
+    model.wait_until("the application has no unit", A_UNIT, || {
+        let units = &model.status()["applications"]["pair"]["units"];
+        units
+            .is_null()
+            .then_some(())
+            .ok_or_else(|| units.to_string())
+    });
+    model.switch_over(None);
+    let primary = model.settled(3, A_UNIT).primary;
+    wait_until(&model, &pair.each_ref(), true);
+    model.juju(&["add-unit", "pair"]);
+    let [back, _] = wait_for_pair(&model);
+    assert_eq!(back.endpoints, format!("{}:{SERVER_PORT}", primary.address));
+    let read = back.primary().unwrap().call(&["GET", "a:1"]).unwrap();
+    assert_eq!(read.text().as_deref(), Some("x"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Applications that are related through `valkey-client`, with the library that charms use for it.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::SocketAddr,
     time::{Duration, SystemTime},
@@ -36,6 +37,8 @@ pub struct Given {
     pub authority: String,
     /// When the hook began that was told.
     pub told: SystemTime,
+    /// User and password of each request, separated by a space, by the keys that it asks for.
+    pub logins: BTreeMap<String, String>,
 }
 
 /// Deploys an application and relates it to Valkey.
@@ -63,7 +66,10 @@ pub fn deploy_from(model: &Model, name: &str, options: &[&str], valkey: &str) {
 /// The unit's status, if it has no user yet.
 pub fn given(model: &Model, application: &str) -> Result<Given, String> {
     let status = model.status();
-    let unit = &status["applications"][application]["units"][format!("{application}/0")];
+    let units = status["applications"][application]["units"].as_object();
+    let unit = units
+        .and_then(|units| units.values().next())
+        .ok_or("it has no unit")?;
     let message = unit["workload-status"]["message"].as_str().unwrap_or("");
     let shown: Value =
         serde_json::from_str(message).map_err(|_| format!("{application} shows {unit}"))?;
@@ -73,6 +79,7 @@ pub fn given(model: &Model, application: &str) -> Result<Given, String> {
         password: text("password"),
         endpoints: text("endpoints"),
         tls: text("tls"),
+        logins: serde_json::from_value(shown["logins"].clone()).unwrap_or_default(),
         authority: text("authority"),
         told: SystemTime::UNIX_EPOCH
             + Duration::from_secs_f64(shown["begun"].as_f64().unwrap_or_default()),
@@ -98,6 +105,17 @@ pub fn wait_until_idle(model: &Model, application: &str) {
 }
 
 impl Given {
+    /// Returns what the request for some keys got, if the application makes several.
+    #[must_use]
+    pub fn of_request(&self, resource: &str) -> Option<Self> {
+        let (user, password) = self.logins.get(resource)?.split_once(' ')?;
+        Some(Self {
+            user: user.to_owned(),
+            password: password.to_owned(),
+            ..self.clone()
+        })
+    }
+
     /// Connects to a server or Sentinel as the application's user.
     ///
     /// # Errors

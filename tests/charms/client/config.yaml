@@ -2,7 +2,7 @@ options:
   resource:
     type: string
     default: "app:*"
-    description: Keys that the application asks for.
+    description: Keys that the application asks for; commas separate requests.
   flat:
     type: boolean
     default: false

@@ -18,16 +18,20 @@ from dpcharmlibs.interfaces import (
 class Client(ops.CharmBase):
     """Shows what the relation gives it, as JSON in its status."""
 
+    stored = ops.StoredState()
+
     def __init__(self, framework: ops.Framework):
         super().__init__(framework)
+        self.stored.set_default(logins={})
         framework.observe(self.on.start, self._begin)
         if self.config["flat"]:
             framework.observe(self.on["valkey"].relation_created, self._ask_flat)
             framework.observe(self.on["valkey"].relation_changed, self._hear_flat)
             return
-        request = RequirerCommonModel(resource=str(self.config["resource"]))
+        resources = str(self.config["resource"]).split(",")
+        requests = [RequirerCommonModel(resource=resource) for resource in resources]
         self.valkey = ResourceRequirerEventHandler(
-            self, "valkey", requests=[request], response_model=ValkeyResponseModel
+            self, "valkey", requests=requests, response_model=ValkeyResponseModel
         )
         for event in (
             "resource_created",
@@ -43,6 +47,7 @@ class Client(ops.CharmBase):
     def _show(self, user, password, endpoints, tls, authority):
         shown = {"user": user, "password": password, "endpoints": endpoints, "tls": tls}
         shown["authority"] = authority or ""
+        shown["logins"] = dict(self.stored.logins)
         shown["begun"] = BEGUN
         self.unit.status = ops.ActiveStatus(json.dumps(shown))
 
@@ -55,6 +60,7 @@ class Client(ops.CharmBase):
         if hasattr(authority, "get_secret_value"):
             authority = authority.get_secret_value()
         tls = str(got.tls).lower()
+        self.stored.logins[got.resource] = f"{got.username} {password}"
         self._show(str(got.username), str(password), got.endpoints, tls, authority)
 
     def _ask_flat(self, event: ops.RelationCreatedEvent):
