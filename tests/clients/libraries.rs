@@ -111,7 +111,7 @@ const RECIPES: [Recipe; 9] = [
 ];
 
 /// Makes the certificate usable for Jedis, as the documentation says.
-const IMPORT: &str = "rm -f valkey.p12; keytool -importcert -noprompt -alias valkey -file valkey-ca.pem -keystore valkey.p12 -storepass changeit";
+const IMPORT: &str = "rm -f valkey.p12; keytool -importcert -noprompt -alias valkey -file ca.pem -keystore valkey.p12 -storepass changeit";
 
 impl Library {
     /// Returns the command that runs the program.
@@ -151,7 +151,7 @@ impl Recipe {
         let mut code = program.to_owned();
         if let Some(authority) = authority {
             code = changed(program, changes);
-            fs::write(place.join("valkey-ca.pem"), authority).unwrap();
+            fs::write(place.join("ca.pem"), authority).unwrap();
             if self.name == "jedis" {
                 sh(&place, IMPORT);
             }
