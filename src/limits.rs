@@ -141,8 +141,9 @@ pub const SERVER_START_LIMIT: Duration = Duration::from_secs(10);
 /// Valkey loads some hundred MiB per second. A promotion takes well under a second.
 pub const SLOW_TO_LOAD_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Maximum number of entries in the history of changes of the primary; about a year for a busy application.
-pub const HISTORY_MAX: usize = 200;
+/// Maximum number of entries in the history of changes of the primary. Units share them in their databags, which
+/// every hook reads: these are about 12 kB.
+pub const HISTORY_MAX: usize = 50;
 
 // --- Actions ----------------------------------------------------------------------------------
 

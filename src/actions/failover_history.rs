@@ -1,8 +1,8 @@
-//! Action `failover-history`: lists the changes of the primary that this unit knows about, newest first.
+//! Action `failover-history`: lists the latest changes of the primary, newest first.
 
 use serde::Serialize;
 
-use crate::history::Entry;
+use crate::history::{Entry, Kind};
 use planner::bytes;
 
 use super::{answer::Answer, table::Table};
@@ -49,11 +49,11 @@ pub fn answer(entries: Vec<Entry>) -> anyhow::Result<Answer> {
     ]);
     for Change { time, entry } in &changes {
         let bootstrap = entry.from.is_empty();
-        let kind = match entry.planned {
-            Some(true) => "planned",
-            Some(false) => "unplanned",
-            None if bootstrap => "first",
-            None => "unknown",
+        let kind = match entry.kind() {
+            Kind::Switchover => "planned",
+            Kind::Failover => "unplanned",
+            Kind::Bootstrap => "first",
+            Kind::Unknown => "unknown",
         };
         table.row([
             time.clone(),
@@ -108,11 +108,8 @@ mod tests {
             path: "server-failover".to_owned(),
             pause_ms: planned.map(|_| 12),
             lost_bytes: planned.map(|_| 0),
-            lost_writes: None,
-            kept: None,
-            old_offset: None,
-            new_offset: None,
             epoch: at,
+            ..Entry::default()
         }
     }
 

@@ -116,15 +116,7 @@ async fn run_action(
                 .clone()
                 .context("cannot read the history: the unit has no storage")?;
             let seen = observe::observe(ctx, Intent::Observe).await;
-            // Include changes that other units have recorded since the last hook. If this fails, the rest is still
-            // useful.
-            if let Err(error) = history::note(&workload, &seen).await {
-                error!(
-                    error = format!("{error:#}"),
-                    "Cannot record the latest change"
-                );
-            }
-            failover_history::answer(history::read(&workload).await)
+            failover_history::answer(history::update(&workload, &seen).await.changes)
         }
         "confirm-data-source" => {
             let unit = unit_parameter(parameters, "unit")

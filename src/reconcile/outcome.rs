@@ -31,14 +31,12 @@ pub(super) fn refusal(me: &UnitName, plan: &Plan, failure: Option<Failure>) -> a
 }
 
 /// Writes down what must be known outside of this hook: changes of the primary, the units, what services may do.
-pub(super) async fn remember(ctx: &Context, seen: &Observation) {
-    if let Some(workload) = &ctx.workload
-        && let Err(error) = history::note(workload, seen).await
-    {
-        warn!(
-            error = format!("{error:#}"),
-            "Cannot record a change of the primary"
-        );
+pub(super) async fn remember(ctx: &mut Context, seen: &Observation) {
+    if let Some(workload) = &ctx.workload {
+        let history = history::update(workload, seen).await;
+        if history.news.is_some() {
+            ctx.juju.mine.history = history.news;
+        }
     }
     if let Err(error) = offline::note(ctx).await {
         warn!(

@@ -10,6 +10,7 @@
 //! - kills a primary that froze and was replaced,
 //! - reserves connections for the charm when clients use all of theirs,
 //! - makes a replica promotable if no hook does,
+//! - measures how long a failover took,
 //! - directs clients to the new primary on Kubernetes, and
 //! - reports the role of the local server over HTTP, if the option `health-port` is set.
 //!
@@ -22,6 +23,7 @@ mod frozen;
 mod health;
 mod local_server;
 mod promotable;
+mod promotion;
 mod room;
 mod sentinels;
 mod services;
@@ -100,6 +102,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = fence::guard(&workload, &file.address, &credentials, &server, &waker, &replaced) => {}
         () = room::guard(Service::Server, &file.address, &credentials, &waker) => {}
         () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
+        () = promotion::measure(&workload, server.news()) => {}
         () = supervise::orphaned() => warn!("The parent process is gone"),
     }
     Ok(())

@@ -80,6 +80,7 @@ fn data(world: &World, id: Id, bag: &Bag, address: bool) -> UnitData {
         server_version: Some("8.0.1".to_owned()),
         sentinel: bag.written.then(|| format!("id{id}")),
         last_change: None,
+        history: None,
         storage: None,
         foreign: None,
         tls: false,

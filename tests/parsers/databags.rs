@@ -180,7 +180,7 @@ fn unit_data() -> impl Strategy<Value = UnitData> {
         proptest::option::of(position()),
         text(),
         text(),
-        (text(), text(), text(), text()),
+        (text(), text(), text(), text(), text()),
         (any::<bool>(), text(), text(), any::<bool>()),
     )
         .prop_map(
@@ -192,7 +192,7 @@ fn unit_data() -> impl Strategy<Value = UnitData> {
                 position,
                 settings,
                 server_version,
-                (sentinel, last_change, storage, foreign),
+                (sentinel, last_change, history, storage, foreign),
                 (tls, issued_by, trusts, uses_tls),
             )| {
                 UnitData {
@@ -208,6 +208,7 @@ fn unit_data() -> impl Strategy<Value = UnitData> {
                     server_version,
                     sentinel,
                     last_change,
+                    history,
                     storage,
                     foreign,
                     tls,

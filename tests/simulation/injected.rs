@@ -231,7 +231,7 @@ pub const INJECTED: &[Injected] = &[
     Injected {
         name: "treats a unit as a member before the Sentinels know it",
         wrong: || with_plan(joined_early),
-        script: "seed=4 units=3 juju=3.6",
+        script: "seed=17 units=3 juju=3.6",
         breaks: &["joined"],
     },
     Injected {

@@ -201,6 +201,7 @@ pub fn seen(text: &str) -> Observation {
             server_version: Some(kind.version()),
             sentinel: Some(format!("id{}", kind.number)),
             last_change: None,
+            history: None,
             storage: None,
             foreign: None,
             tls: false,

@@ -186,6 +186,9 @@ pub struct UnitData {
     pub sentinel: Option<String>,
     /// Latest change of the primary that this unit made itself, for the other units' failover history.
     pub last_change: Option<String>,
+    /// The failover history, from the last time that this unit knew more of it than the others.
+    #[serde(skip)]
+    pub history: Option<String>,
     /// Juju's id of its current or last storage.
     pub storage: Option<String>,
     /// Description of the foreign data on its storage, if any.
@@ -454,6 +457,11 @@ impl UnitData {
             server_version: reader.text("server-version"),
             sentinel: reader.text("sentinel"),
             last_change: reader.text("last-change"),
+            // Nothing depends on it, so a damaged one is no reason to wait.
+            history: bag
+                .get("failover-history")
+                .filter(|text| (1..=VALUE_MAX_BYTES).contains(&text.len()))
+                .cloned(),
             storage: reader.text("storage"),
             foreign: reader.text("foreign-data"),
             tls: reader.json("tls").unwrap_or_default(),
@@ -476,6 +484,7 @@ impl UnitData {
             server_version,
             sentinel,
             last_change,
+            history,
             storage,
             foreign,
             tls,
@@ -492,6 +501,7 @@ impl UnitData {
         put_text(&mut bag, "server-version", server_version.as_deref());
         put_text(&mut bag, "sentinel", sentinel.as_deref());
         put_text(&mut bag, "last-change", last_change.as_deref());
+        put_text(&mut bag, "failover-history", history.as_deref());
         put_text(&mut bag, "storage", storage.as_deref());
         put_text(&mut bag, "foreign-data", foreign.as_deref());
         put_json(&mut bag, "tls", tls.then_some(tls));

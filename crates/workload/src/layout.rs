@@ -174,6 +174,12 @@ impl Layout {
         self.run.join("watch.json")
     }
 
+    /// Returns the file in which the watcher records when the server became the primary.
+    #[must_use]
+    pub fn promotion(&self) -> PathBuf {
+        self.run.join("promotion.json")
+    }
+
     /// Returns the file that maps hosts to units.
     #[must_use]
     pub fn units_file(&self) -> PathBuf {

@@ -35,6 +35,7 @@ static NO_UNIT: Unit = Unit {
         server_version: None,
         sentinel: None,
         last_change: None,
+        history: None,
         storage: None,
         foreign: None,
         tls: false,
