@@ -70,6 +70,13 @@ options:
       Port on which each unit reports over HTTP whether its server is the primary or a replica, so that a
       load balancer such as HAProxy can lead clients to it: 1024 to 65535, for example 8008. 0 means that
       no port is opened. Applied without a restart.
+  metrics-port:
+    type: int
+    default: 0
+    description: |
+      Port on which each unit serves metrics for Prometheus: 1024 to 65535, usually 9121. Set it for a
+      Prometheus outside of Juju. With 0, the units serve metrics only while cos-agent or metrics-endpoint
+      is related, on port 9121. Applied without a restart.
   users:
     type: secret
     description: |

@@ -20,6 +20,12 @@ provides:
     interface: valkey_client
   redis:
     interface: redis
+  cos-agent:
+    interface: cos_agent
+  metrics-endpoint:
+    interface: prometheus_scrape
+  grafana-dashboard:
+    interface: grafana_dashboard
 
 requires:
   certificate-transfer:
@@ -28,6 +34,9 @@ requires:
   client-certificates:
     interface: tls-certificates
     limit: 1
+    optional: true
+  logging:
+    interface: loki_push_api
     optional: true
 
 storage:

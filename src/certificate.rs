@@ -300,14 +300,14 @@ fn host(text: &str) -> Option<String> {
 }
 
 /// What a certificate says.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Certificate {
     /// Addresses and DNS names of the server.
     pub hosts: BTreeSet<String>,
     /// Start of the validity in seconds since 1970.
     begins: i64,
     /// End of the validity in seconds since 1970.
-    ends: i64,
+    pub ends: i64,
 }
 
 impl Certificate {

@@ -67,6 +67,8 @@ pub struct Context {
     pub extra_hosts: BTreeSet<String>,
     /// Why labels and Services on Kubernetes are not up to date, shown if the unit is otherwise active.
     pub services_note: Option<String>,
+    /// What is wrong with the relations for monitoring, shown if the unit is otherwise active.
+    pub monitoring_note: Option<String>,
     /// Why a related application gets no user, shown if the unit is otherwise active.
     pub clients_note: Option<String>,
     /// Why TLS for clients is not as the options say, shown if the unit is otherwise active.
@@ -173,6 +175,9 @@ pub struct WatchFile {
     /// Port on which the watcher reports the role of the local server over HTTP, if it does.
     #[serde(default)]
     pub health_port: Option<u16>,
+    /// Host and port on which the watcher serves metrics, if it does.
+    #[serde(default)]
+    pub metrics: Option<(String, u16)>,
     /// Passwords of the internal users.
     pub credentials: BTreeMap<String, String>,
 }
@@ -262,6 +267,7 @@ impl Context {
             rejected_options: Vec::from_iter(rejected_options),
             extra_hosts,
             services_note: None,
+            monitoring_note: None,
             clients_note: None,
             tls_note: None,
             tls_changing: None,
@@ -288,6 +294,7 @@ impl Context {
             self.option_problem.clone(),
             self.missing.as_ref().map(ToString::to_string),
             pending.map(|units| format!("waiting for {units} to apply the new passwords")),
+            self.monitoring_note.clone(),
             self.clients_note.clone(),
             self.tls_note.clone(),
             // The port closes after the hook that tells related applications to use the other one.

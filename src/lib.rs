@@ -15,6 +15,7 @@ mod install;
 pub mod integrations;
 pub mod limits;
 pub mod logging;
+mod metrics;
 pub mod observe;
 pub mod offline;
 mod peer_tls;

@@ -212,15 +212,36 @@ pub const HEALTH_AGE_MAX: Duration = Duration::from_secs(2);
 pub const HEALTH_LAG_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum duration of an HTTP connection. Each is for one request.
-pub const HEALTH_CONNECTION_LIMIT: Duration = Duration::from_secs(5);
+pub const HTTP_CONNECTION_LIMIT: Duration = Duration::from_secs(5);
 
 /// Maximum number of HTTP connections. A new one ends the oldest, which is the most likely to be dead or hostile.
 ///
 /// Load balancers make one connection per check.
-pub const HEALTH_CONNECTIONS_MAX: usize = 64;
+pub const HTTP_CONNECTIONS_MAX: usize = 64;
 
 /// Maximum size of the head of an HTTP request, in bytes; the smallest that hyper supports.
-pub const HEALTH_HEAD_BYTES_MAX: usize = 8 * 1024;
+pub const HTTP_HEAD_BYTES_MAX: usize = 8 * 1024;
+
+/// Pause after an HTTP connection could not be accepted, usually because the process has too many open files.
+pub const HTTP_ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// Maximum number of threads in which the answers of one HTTP port wait for files or names: one for each of the four
+/// sources of the metrics. A disk that hangs must not use up the watcher's memory.
+pub const HTTP_BLOCKING_THREADS_MAX: usize = 4;
+
+/// Port of the metrics if option `metrics-port` names none: the one that is registered for `redis_exporter`.
+pub const METRICS_PORT: u16 = 9121;
+
+/// Pause between two collections of the metrics. Scrapes that arrive meanwhile share the next one, so a flood of them
+/// costs the server no more than the watcher's own questions.
+pub const METRICS_PAUSE: Duration = Duration::from_millis(250);
+
+/// Longest that a scrape waits for the server, Sentinel or the disk; what is silent for longer counts as down. Two
+/// collections and the pause between them fit into [`HTTP_CONNECTION_LIMIT`].
+pub const METRICS_WAIT: Duration = Duration::from_secs(2);
+
+/// Maximum number of commands or databases that have metrics. Valkey has about 400 commands.
+pub const METRICS_SERIES_MAX: usize = 512;
 
 /// How long the watcher waits for related changes before it wakes the charm.
 pub const WAKE_SPACING: Duration = Duration::from_millis(100);

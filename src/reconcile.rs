@@ -22,7 +22,7 @@ use crate::{
     apply,
     context::Context,
     integrations::{
-        credentials, exposed_passwords, kubernetes_services, manual_changes, peers,
+        credentials, exposed_passwords, kubernetes_services, manual_changes, monitoring, peers,
         redis_interface, tls, valkey_client,
     },
     limits::RECONCILE_LIMIT,
@@ -76,6 +76,7 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
     outcome::remember(ctx, &seen).await;
     if !leaving {
         manual_changes::keep(ctx, &seen).await;
+        monitoring::keep(ctx).await?;
     }
 
     // Last, because Juju refuses the whole hook if the leadership moves between a leader's write and the hook's end.

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use planner::{
     Observation,
-    numbers::{majority, min_replicas_to_write},
+    numbers::{majority, min_replicas_to_write, tolerated_failures},
 };
 
 /// How many more failures the application tolerates.
@@ -51,9 +51,7 @@ impl FaultTolerance {
             sentinels_needed,
             copies,
             copies_needed,
-            may_be_lost: sentinels
-                .saturating_sub(sentinels_needed)
-                .min(copies.saturating_sub(copies_needed)),
+            may_be_lost: tolerated_failures(members.len(), sentinels, copies),
         }
     }
 

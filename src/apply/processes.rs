@@ -8,6 +8,7 @@ use tracing::{info, warn};
 use crate::{
     clients::{endpoint, sentinel_client, server_client},
     context::{Context, WatchFile, unix_now},
+    integrations::monitoring,
     integrations::tls,
     limits::{FILE_TIME_GRAIN, POLL_MIN, SERVER_START_LIMIT},
     peer_tls,
@@ -580,7 +581,7 @@ pub async fn stop_sentinel(ctx: &Context) -> anyhow::Result<()> {
 }
 
 /// Returns the content of the watcher's configuration file.
-fn watch_content(ctx: &Context, workload: &Workload) -> anyhow::Result<Vec<u8>> {
+async fn watch_content(ctx: &Context, workload: &Workload) -> anyhow::Result<Vec<u8>> {
     let layout = workload.layout();
     let file = WatchFile {
         unit: ctx.juju.me.to_string(),
@@ -591,6 +592,7 @@ fn watch_content(ctx: &Context, workload: &Workload) -> anyhow::Result<Vec<u8>> 
         workload: workload.kind(),
         kubernetes: ctx.api_server(),
         health_port: ctx.options.health_port,
+        metrics: monitoring::listener(ctx).await,
         // Empty until the leader has created the passwords.
         credentials: ctx
             .credentials
@@ -611,9 +613,10 @@ pub async fn refresh_watch(ctx: &Context) -> anyhow::Result<()> {
         return Ok(());
     };
     let written = workload.read(&workload.layout().watch_file()).await?;
-    let differs = written.is_some_and(|written| {
-        watch_content(ctx, workload).is_ok_and(|content| content != written)
-    });
+    let content = watch_content(ctx, workload).await.ok();
+    let differs = written
+        .zip(content)
+        .is_some_and(|(written, content)| written != content);
     if differs || is_watch_outdated(workload).await {
         stop_watch(ctx).await?;
     }
@@ -677,7 +680,7 @@ pub async fn start_watch(ctx: &Context) -> anyhow::Result<()> {
     // If the secret cannot be read now, the file may be the last place that has the passwords.
     if ctx.credentials.is_some() || workload.read(&path).await?.is_none() {
         workload
-            .write(&path, &watch_content(ctx, &workload)?, PRIVATE)
+            .write(&path, &watch_content(ctx, &workload).await?, PRIVATE)
             .await?;
     }
     let launch = watch_launch(workload.layout())?;

@@ -6,6 +6,7 @@ pub mod credentials;
 pub mod exposed_passwords;
 pub mod kubernetes_services;
 pub mod manual_changes;
+pub mod monitoring;
 pub mod peers;
 pub mod redis_interface;
 pub mod tls;

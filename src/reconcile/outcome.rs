@@ -7,7 +7,10 @@ use super::{Failure, pacing::left_open};
 use crate::{
     apply,
     context::{Context, unix_now},
-    history, offline,
+    history,
+    integrations::monitoring,
+    metrics::Facts,
+    offline,
     schedule::ScheduledReconcile,
     stale_primary::StalePrimary,
     status,
@@ -36,6 +39,14 @@ pub(super) async fn remember(ctx: &mut Context, seen: &Observation) {
         let history = history::update(workload, seen).await;
         if history.news.is_some() {
             ctx.juju.mine.history = history.news;
+        }
+        if monitoring::listener(ctx).await.is_some()
+            && let Err(error) = Facts::record(ctx, workload, seen, history.changes.last()).await
+        {
+            warn!(
+                error = format!("{error:#}"),
+                "Cannot record what the metrics need to know"
+            );
         }
     }
     if let Err(error) = offline::note(ctx).await {

@@ -1,45 +1,29 @@
 //! Reports over HTTP whether the local server is the primary or a replica, for load balancers and for clients without
 //! Sentinel support. Paths and status codes are those of Patroni, where they mean the same.
 //!
-//! Anybody can connect, so all of this runs in a thread of its own: no number of requests delays the other parts of the
-//! watcher. The thread knows the local server only from the watcher's questions, and can do no more than ask for the
-//! next one earlier.
+//! The thread that answers knows the local server only from the watcher's questions, and can do no more than ask for
+//! the next one earlier.
 
-use std::{
-    collections::VecDeque, convert::Infallible, future::pending, io, sync::Arc, thread,
-    time::Duration,
-};
+use std::{future::pending, sync::Arc, time::Duration};
 
-use http_body_util::Full;
-use hyper::{
-    Method, Request, Response, StatusCode,
-    body::Bytes,
-    header::{ALLOW, CONTENT_TYPE},
-    server::conn::http1,
-    service::service_fn,
-};
-use hyper_util::rt::TokioIo;
+use hyper::{StatusCode, Uri};
 use serde::Serialize;
 use tokio::{
-    net::{TcpListener, TcpStream},
-    runtime,
     sync::{Notify, watch},
-    task::JoinHandle,
-    time::{sleep, timeout},
+    time::timeout,
 };
-use tracing::{debug, info, warn};
 
 use crate::{
     context::WatchFile,
-    limits::{
-        HEALTH_AGE_MAX, HEALTH_CONNECTION_LIMIT, HEALTH_CONNECTIONS_MAX, HEALTH_FRESH,
-        HEALTH_HEAD_BYTES_MAX, HEALTH_LAG_MAX, HEALTH_WAIT, WATCH_PERIOD,
-    },
+    limits::{HEALTH_AGE_MAX, HEALTH_FRESH, HEALTH_LAG_MAX, HEALTH_WAIT},
 };
 use valkey::{Role, ServerInfo, Version};
 use workload::machine::running_time;
 
-use super::local_server::{Heard, LocalServer};
+use super::{
+    http::{self, Pages, Reply, json, refuse},
+    local_server::{Heard, LocalServer},
+};
 
 /// Answers HTTP requests for as long as this future is polled, if the option `health-port` is set.
 pub(super) async fn report(file: &WatchFile, server: &LocalServer<'_>) {
@@ -52,11 +36,9 @@ pub(super) async fn report(file: &WatchFile, server: &LocalServer<'_>) {
         wanted: server.wanted(),
     };
     let address = file.address.clone();
-    let thread = thread::Builder::new().name("health".to_owned());
-    if let Err(error) = thread.spawn(move || run(&address, port, &local)) {
-        warn!(error = %error, "Cannot start the thread that reports the server's role");
-        return pending().await;
-    }
+    let _thread = http::spawn("health", async move || {
+        http::listen(&address, port, local).await;
+    });
     let mut news = server.news();
     loop {
         let heard = news.next().await;
@@ -78,96 +60,14 @@ pub(super) async fn report(file: &WatchFile, server: &LocalServer<'_>) {
     }
 }
 
-/// Runs the thread until the watcher drops its side of the channel.
-fn run(address: &str, port: u16, local: &Local) {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = match runtime {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            warn!(error = %error, "Cannot report the server's role");
-            return;
-        }
-    };
-    let mut seen = local.seen.clone();
-    runtime.block_on(async {
-        tokio::select! {
-            () = listen(address, port, local) => {}
-            () = async { while seen.changed().await.is_ok() {} } => {}
-        }
-    });
-}
+impl Pages for Local {
+    const OPTION: &str = "health-port";
 
-async fn listen(address: &str, port: u16, local: &Local) {
-    let listener = bind(address, port).await;
-    info!(address, port, "Reporting the server's role over HTTP");
-    let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
-    loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                debug!(error = %error, "Cannot accept an HTTP connection");
-                sleep(HEALTH_WAIT).await;
-                continue;
-            }
-        };
-        connections.retain(|connection| !connection.is_finished());
-        if connections.len() >= HEALTH_CONNECTIONS_MAX
-            && let Some(oldest) = connections.pop_front()
-        {
-            oldest.abort();
+    async fn get(self, uri: Uri) -> Reply {
+        match Check::parse(uri.path(), uri.query()) {
+            Ok(check) => check.answer(self.server().await.as_ref(), running_time()),
+            Err((status, why)) => refuse(status, why),
         }
-        connections.push_back(tokio::spawn(serve(stream, local.clone())));
-    }
-}
-
-/// Binds to the port, as soon as that is possible.
-async fn bind(address: &str, port: u16) -> TcpListener {
-    let mut logged = None;
-    loop {
-        let error = match TcpListener::bind((address, port)).await {
-            Ok(listener) => return listener,
-            Err(error) => error,
-        };
-        if logged != Some(error.kind()) {
-            let advice = if error.kind() == io::ErrorKind::AddrInUse {
-                "; set health-port to a free port"
-            } else {
-                ""
-            };
-            warn!(address, port, error = %error, "Cannot report the server's role over HTTP{advice}");
-            logged = Some(error.kind());
-        }
-        sleep(WATCH_PERIOD).await;
-    }
-}
-
-/// Answers the one request of a connection.
-async fn serve(stream: TcpStream, local: Local) {
-    let answer = service_fn(|request| {
-        let local = local.clone();
-        async move { Ok::<_, Infallible>(respond(&request, local).await) }
-    });
-    let connection = http1::Builder::new()
-        .keep_alive(false)
-        .max_buf_size(HEALTH_HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), answer);
-    if let Ok(Err(error)) = timeout(HEALTH_CONNECTION_LIMIT, connection).await {
-        debug!(error = %error, "An HTTP request failed");
-    }
-}
-
-/// Answers a request. A page with metrics would be another path here.
-async fn respond<B>(request: &Request<B>, local: Local) -> Response<Full<Bytes>> {
-    if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
-        let mut refusal = refuse(StatusCode::METHOD_NOT_ALLOWED, "use GET, HEAD or OPTIONS");
-        let allowed = hyper::header::HeaderValue::from_static("GET, HEAD, OPTIONS");
-        refusal.headers_mut().insert(ALLOW, allowed);
-        return refusal;
-    }
-    let uri = request.uri();
-    match Check::parse(uri.path(), uri.query()) {
-        Ok(check) => check.answer(local.server().await.as_ref(), running_time()),
-        Err((status, why)) => refuse(status, why),
     }
 }
 
@@ -312,10 +212,10 @@ impl Check {
         }
     }
 
-    fn answer(self, server: Option<&Server>, now: Duration) -> Response<Full<Bytes>> {
+    fn answer(self, server: Option<&Server>, now: Duration) -> Reply {
         let Some(server) = server else {
             let text = r#"{"state":"unavailable"}"#.to_owned();
-            return respond_with(StatusCode::SERVICE_UNAVAILABLE, text);
+            return json(StatusCode::SERVICE_UNAVAILABLE, text);
         };
         let status = if self.passes(server, now) {
             StatusCode::OK
@@ -328,27 +228,20 @@ impl Check {
             "lag_seconds": server.lag(now).map(|lag| lag.as_secs()),
             "version": server.version.map(|version| version.to_string()),
         });
-        respond_with(status, body.to_string())
+        json(status, body.to_string())
     }
-}
-
-fn refuse(status: StatusCode, why: &str) -> Response<Full<Bytes>> {
-    respond_with(status, serde_json::json!({ "error": why }).to_string())
-}
-
-fn respond_with(status: StatusCode, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from(body + "\n"));
-    *response.status_mut() = status;
-    let json = hyper::header::HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, json);
-    response
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::{TcpListener, TcpStream},
+        time::sleep,
+    };
 
     use super::*;
+    use crate::limits::{HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX};
 
     const REPLICA: &str = "role:slave\r\nvalkey_version:8.0.1\r\nmaster_link_status:up\r\n\
         master_last_io_seconds_ago:1\r\n";
@@ -438,7 +331,7 @@ mod tests {
             seen,
             wanted: Arc::clone(&wanted),
         };
-        tokio::spawn(async move { listen("127.0.0.1", port, &local).await });
+        tokio::spawn(async move { http::listen("127.0.0.1", port, local).await });
         (port, latest, wanted)
     }
 
@@ -484,7 +377,7 @@ mod tests {
         let (port, _latest, _) = listening(Duration::MAX).await;
         send(port, REQUEST).await;
         let mut slow = Vec::new();
-        for _ in 0..HEALTH_CONNECTIONS_MAX * 3 {
+        for _ in 0..HTTP_CONNECTIONS_MAX * 3 {
             let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
             stream
                 .write_all(b"GET /primary HTTP/1.1\r\nx: ")
@@ -495,7 +388,7 @@ mod tests {
         assert_eq!(send(port, REQUEST).await, "HTTP/1.0 200 OK");
         // The oldest connections have been closed.
         assert_eq!(slow[0].read(&mut [0]).await.unwrap_or(0), 0);
-        let large = format!("GET / HTTP/1.1\r\nx: {}", "x".repeat(HEALTH_HEAD_BYTES_MAX));
+        let large = format!("GET / HTTP/1.1\r\nx: {}", "x".repeat(HTTP_HEAD_BYTES_MAX));
         assert!(send(port, &large).await.contains(" 431 "));
         let upload = "POST /primary HTTP/1.1\r\ncontent-length: 9999999\r\n\r\n";
         assert!(send(port, upload).await.contains(" 405 "));

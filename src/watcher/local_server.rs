@@ -49,6 +49,13 @@ pub(super) struct Answer {
 }
 
 impl Answer {
+    /// Asks a server for its write fence.
+    pub(super) async fn fence_of(client: &ServerClient) -> Result<u64, ValkeyError> {
+        let settings = client.config_get(&[FENCE]).await?;
+        let fence = settings.get(FENCE).and_then(|value| value.parse().ok());
+        Ok(fence.unwrap_or(0))
+    }
+
     /// Returns whether the server rejects writes because it has too few replicas.
     pub(super) fn rejects_writes(&self) -> bool {
         let good = self.info.good_replicas;
@@ -288,12 +295,10 @@ async fn ask(client: &ServerClient, fence: Option<u64>) -> Result<Answer, Valkey
         client.config_set(&[(FENCE, &fence.to_string())]).await?;
     }
     // Ask both questions at the same time, because a busy server takes long for each one.
-    let names = [FENCE];
-    let (info, settings) = tokio::try_join!(client.info(), client.config_get(&names))?;
-    let fence = settings.get(FENCE).and_then(|value| value.parse().ok());
+    let (info, fence) = tokio::try_join!(client.info(), Answer::fence_of(client))?;
     Ok(Answer {
         client: client.clone(),
         info,
-        fence: fence.unwrap_or(0),
+        fence,
     })
 }

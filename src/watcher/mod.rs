@@ -11,7 +11,8 @@
 //! - reserves connections for the charm when clients use all of theirs,
 //! - makes a replica promotable if no hook does,
 //! - measures how long a failover took,
-//! - directs clients to the new primary on Kubernetes, and
+//! - directs clients to the new primary on Kubernetes,
+//! - serves metrics, if anybody wants them, and
 //! - reports the role of the local server over HTTP, if the option `health-port` is set.
 //!
 //! Before the application has passwords, there is nothing to watch, and the watcher only keeps the schedule.
@@ -21,7 +22,9 @@
 mod fence;
 mod frozen;
 mod health;
+mod http;
 mod local_server;
+mod metrics;
 mod promotable;
 mod promotion;
 mod room;
@@ -102,6 +105,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = fence::guard(&workload, &file.address, &credentials, &server, &waker, &replaced) => {}
         () = room::guard(Service::Server, &file.address, &credentials, &waker) => {}
         () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
+        () = metrics::serve(&file, &workload, &credentials) => {}
         () = promotion::measure(&workload, server.news()) => {}
         () = supervise::orphaned() => warn!("The parent process is gone"),
     }

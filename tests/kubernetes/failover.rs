@@ -52,6 +52,7 @@ fn watch(
         workload: Kind::Process,
         kubernetes: Some(namespace.access()),
         health_port: None,
+        metrics: None,
         credentials: pods.credentials.to_secret(),
     };
     let path = run.join("watch.json");

@@ -27,6 +27,17 @@ pub const fn min_replicas_to_write(members: usize) -> usize {
     members.div_ceil(2).saturating_sub(1)
 }
 
+/// Returns how many more of the `members` may fail, whichever they are, while writes and failover go on working.
+///
+/// `sentinels` work and agree on the primary; `copies` are the primary and the replicas that could take over.
+#[must_use]
+pub fn tolerated_failures(members: usize, sentinels: usize, copies: usize) -> usize {
+    let spare_copies = copies.saturating_sub(min_replicas_to_write(members) + 1);
+    sentinels
+        .saturating_sub(majority(members))
+        .min(spare_copies)
+}
+
 /// Returns how many Sentinels that report the same primary prove that no majority reports another one.
 ///
 /// Every majority has at least one member in common with a set of this size.

@@ -35,6 +35,7 @@ pub mod oracles;
 pub mod owners;
 pub mod pods;
 pub mod programs;
+pub mod prometheus;
 pub mod python_charm;
 pub mod related;
 pub mod rescue;

@@ -85,9 +85,24 @@ impl ServerClient {
         self.read_info(cmd("INFO").arg("replication")).await
     }
 
+    /// Reads the server's information with all counters. Returns the reply, too, which has more than is parsed.
+    ///
+    /// # Errors
+    ///
+    /// As [`ServerClient::info`].
+    pub async fn statistics(&self) -> Result<(ServerInfo, String), ValkeyError> {
+        let mut info = cmd("INFO");
+        info.arg(&["default", "commandstats"]);
+        let text = self.connection.ask_text("INFO", &info).await?;
+        Ok((self.parse_info(&text)?, text))
+    }
+
     async fn read_info(&self, info: &redis::Cmd) -> Result<ServerInfo, ValkeyError> {
-        let text = self.connection.ask_text("INFO", info).await?;
-        ServerInfo::parse(&text)
+        self.parse_info(&self.connection.ask_text("INFO", info).await?)
+    }
+
+    fn parse_info(&self, text: &str) -> Result<ServerInfo, ValkeyError> {
+        ServerInfo::parse(text)
             .ok_or_else(|| self.connection.misfit("INFO", "the reply has no role"))
     }
 

@@ -180,6 +180,12 @@ impl Layout {
         self.run.join("promotion.json")
     }
 
+    /// Returns the file with what only hooks know of the metrics.
+    #[must_use]
+    pub fn metrics_file(&self) -> PathBuf {
+        self.run.join("metrics.json")
+    }
+
     /// Returns the file that maps hosts to units.
     #[must_use]
     pub fn units_file(&self) -> PathBuf {

@@ -33,7 +33,7 @@ pub struct InvalidOption {
     pub expected: String,
 }
 
-/// Options of the application with plain values. All but the port concern servers and Sentinels.
+/// Options of the application with plain values. All but the ports concern servers and Sentinels.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Options {
@@ -57,6 +57,8 @@ pub struct Options {
     pub log_level: LogLevel,
     /// Port on which each unit reports its role over HTTP, if it does.
     pub health_port: Option<u16>,
+    /// Port on which each unit serves metrics, also without a relation.
+    pub metrics_port: Option<u16>,
     /// Whether clients can connect with TLS.
     pub tls: bool,
     /// Whether everybody may use the servers while an application is related that sends no password.
@@ -78,6 +80,7 @@ impl Default for Options {
             backlog_bytes: None,
             log_level: LogLevel::Notice,
             health_port: None,
+            metrics_port: None,
             tls: false,
             access_without_password: false,
             peer_tls: false,
@@ -100,6 +103,15 @@ impl Options {
             "failure-detection-seconds",
             seconds(DETECTION_MIN)..=seconds(DETECTION_MAX),
         )?;
+        let health_port = read.other_port("health-port")?;
+        let metrics_port = read.other_port("metrics-port")?;
+        if let Some(port) = metrics_port.filter(|_| metrics_port == health_port) {
+            return Err(InvalidOption {
+                name: "metrics-port",
+                value: port.to_string(),
+                expected: "expected another port than health-port".to_owned(),
+            });
+        }
         Ok(Self {
             max_memory: read.text("maxmemory")?.unwrap_or(defaults.max_memory),
             eviction: read.text("maxmemory-policy")?.unwrap_or(defaults.eviction),
@@ -121,7 +133,8 @@ impl Options {
                 .text::<Bytes>("repl-backlog-size")?
                 .map(|bytes| bytes.0),
             log_level: read.text("log-level")?.unwrap_or(defaults.log_level),
-            health_port: read.other_port("health-port")?,
+            health_port,
+            metrics_port,
             tls: read.flag("tls")?.unwrap_or(defaults.tls),
             access_without_password: read
                 .flag("access-without-password")?
@@ -449,6 +462,7 @@ mod tests {
             ("databases", json!("16 ")),
             ("repl-backlog-size", json!("1b")),
             ("log-level", json!(7)),
+            ("metrics-port", json!(26379)),
             ("health-port", json!(80)),
             ("health-port", json!(6379)),
             ("health-port", json!(65536)),

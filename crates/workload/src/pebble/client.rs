@@ -118,6 +118,15 @@ impl Client {
     ///
     /// [`PebbleError::Refused`] if the layer or the combined plan is invalid.
     pub async fn add_layer(&self, label: &str, layer: &Layer) -> Result<(), PebbleError> {
+        self.add_to_plan(label, layer).await
+    }
+
+    /// As [`Self::add_layer`], for a layer with any sections.
+    pub(super) async fn add_to_plan(
+        &self,
+        label: &str,
+        layer: &impl serde::Serialize,
+    ) -> Result<(), PebbleError> {
         const WHAT: &str = "add a layer to Pebble's plan";
         let text = serde_json::to_string(layer)
             .map_err(|source| PebbleError::Shape { what: WHAT, source })?;

@@ -11,6 +11,7 @@ mod exec;
 mod files;
 mod grace;
 mod layer;
+mod log_targets;
 mod plan;
 mod transport;
 mod words;
