@@ -12,6 +12,7 @@
 )]
 
 use std::{
+    fs,
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering},
@@ -24,7 +25,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::{
     model::{A_UNIT, Model, Unit},
-    oracles, related,
+    oracles, prometheus, related,
     writers::{Kind, Writers},
 };
 
@@ -38,6 +39,8 @@ const APPLICATIONS: [&str; 3] = ["shop", "blog", "wiki"];
 const FOLLOWED: [usize; 2] = [10, 3];
 /// Number of measured runs of `update-status`.
 const RECONCILES: usize = 10;
+/// Number of measured scrapes.
+const SCRAPES: u32 = 40;
 
 /// Runs one reconcile of the charm in the hook context and prints its wall time, its CPU time and its memory.
 const MEASURE: &str = r#"python3 -c '
@@ -66,6 +69,7 @@ fn main() {
     let writers = Writers::start(&model, &[Kind::FollowsSentinel; 4]);
     measure_switchovers(&model, &writers);
     measure_reconciles(&model);
+    measure_scrapes(&model);
     measure_scaling(&model, &writers);
     measure_kills(&model, &writers);
     measure_applications(&model);
@@ -111,6 +115,62 @@ fn measure_reconciles(model: &Model) {
         &format!("idle update-status, median of {RECONCILES}"),
         &format!("{wall:.0} ms wall, {cpu:.0} ms CPU, {memory:.1} MiB"),
     );
+}
+
+/// Measures scrapes of the primary. Each of them asks the server and Sentinel again.
+fn measure_scrapes(model: &Model) {
+    model.configure(&[("metrics-port", "9121")]);
+    for unit in model.units() {
+        model.wait_until("the unit serves metrics", A_UNIT, || {
+            prometheus::scrape(unit.address)
+        });
+    }
+    let primary = model.settled(3, A_UNIT).primary;
+    let scrape = || prometheus::scrape(primary.address).expect("the unit serves metrics");
+    let series = scrape()
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .count();
+    let before = metrics_cpu(model, &primary);
+    for _ in 0..SCRAPES {
+        scrape();
+    }
+    let each = metrics_cpu(model, &primary).saturating_sub(before) / SCRAPES;
+    assert!(!each.is_zero(), "the threads for metrics were not found");
+    row(
+        &format!("CPU of the watcher for a scrape, mean of {SCRAPES}"),
+        &format!("{:.2} ms for {series} series", each.as_secs_f64() * 1000.0),
+    );
+    model.configure(&[("metrics-port", "0")]);
+    model.settled(3, A_UNIT);
+}
+
+/// Returns the CPU time of the threads that serve a unit's metrics.
+fn metrics_cpu(model: &Model, unit: &Unit) -> Duration {
+    let below = |path| {
+        fs::read_dir(path)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| it.path())
+    };
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let agent = testkit::hooks::agent(model, &unit.name)
+        .display()
+        .to_string();
+    below(std::path::PathBuf::from("/proc"))
+        .filter(|process| read(process.join("cmdline")).contains(&agent))
+        .flat_map(|process| below(process.join("task")))
+        .filter(|thread| read(thread.join("comm")) == "metrics\n")
+        .filter_map(|thread| {
+            read(thread.join("schedstat"))
+                .split(' ')
+                .next()?
+                .parse()
+                .ok()
+        })
+        .map(Duration::from_nanos)
+        .sum()
 }
 
 fn measure_scaling(model: &Model, writers: &Writers) {

@@ -11,6 +11,7 @@
     reason = "tests panic on failure"
 )]
 
+mod alerts;
 mod crashes;
 mod disk;
 mod net;

@@ -18,7 +18,7 @@ fn document(ended: &Ended) -> Value {
 }
 
 /// Runs an action that must succeed and returns its document.
-fn ask(model: &Model, unit: &str, action: &str, parameters: &[&str]) -> Value {
+pub fn ask(model: &Model, unit: &str, action: &str, parameters: &[&str]) -> Value {
     let ended = model.run(unit, action, &[parameters, &["format=json"]].concat());
     assert!(
         ended.completed(),

@@ -21,6 +21,7 @@ mod frozen_primary;
 mod health;
 mod hooks;
 mod lifecycle;
+mod monitoring;
 mod partition;
 mod pods;
 mod redis_interface;
