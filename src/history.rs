@@ -73,7 +73,7 @@ pub struct Promotion {
     pub history: String,
     /// Time in seconds since 1970.
     pub at: u64,
-    /// Milliseconds from the last data of the old primary to the promotion.
+    /// Milliseconds from the failure of the old primary, or its last data, to the promotion.
     pub silence_ms: u64,
 }
 

@@ -87,13 +87,14 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         Credentials::from_secret(&file.credentials).context("cannot use the passwords")?;
     let switched = Notify::new();
     let replaced = Notify::new();
+    let outage = promotion::Outage::default();
     let server = LocalServer::new(&workload, &file.address, &credentials);
     units::trust(&workload, &file.address).await;
     info!(unit = file.unit, "Watching");
     tokio::select! {
         biased;
         () = waker.serve() => {}
-        () = Box::pin(announcements(&workload, &file.address, &credentials, &waker, [&switched, &replaced])) => {}
+        () = Box::pin(announcements(&workload, &file.address, &credentials, &waker, &outage, [&switched, &replaced])) => {}
         () = Box::pin(services::keep(&file, &credentials, &workload, &switched)) => {}
         () = watch_process(&workload, Service::Server, &waker) => {}
         () = watch_process(&workload, Service::Sentinel, &waker) => {}
@@ -106,7 +107,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = room::guard(Service::Server, &file.address, &credentials, &waker) => {}
         () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
         () = metrics::serve(&file, &workload, &credentials) => {}
-        () = promotion::measure(&workload, server.news()) => {}
+        () = Box::pin(promotion::measure(&workload, &file.address, &credentials, server.news(), &outage)) => {}
         () = supervise::orphaned() => warn!("The parent process is gone"),
     }
     Ok(())
@@ -122,6 +123,7 @@ async fn announcements(
     address: &str,
     credentials: &Credentials,
     waker: &Waker,
+    outage: &promotion::Outage,
     [switched, replaced]: [&Notify; 2],
 ) {
     let user = InternalUser::CharmedSentinelOperator;
@@ -137,6 +139,7 @@ async fn announcements(
                     waker.wake("Sentinel is back");
                 }
                 while let Some(event) = events.next().await {
+                    outage.note(&event, address);
                     if let SentinelEvent::SwitchPrimary { to, .. } = &event {
                         units::stop_misled_sentinel(workload, address, to.host()).await;
                     }
@@ -155,6 +158,7 @@ async fn announcements(
                         waker.wake(why);
                     }
                 }
+                outage.clear();
                 was_connected = true;
             }
             Err(_) => sleep(WATCH_PERIOD / 2).await,
