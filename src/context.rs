@@ -183,11 +183,11 @@ pub struct WatchFile {
 }
 
 impl JujuState {
-    /// Returns `false` if nothing is related to an endpoint, so that a hook need not ask Juju.
+    /// Returns whether an endpoint has a relation, if Juju has reported that. It saves hooks from asking for each one.
     #[must_use]
-    pub fn may_be_related(&self, endpoint: &str) -> bool {
-        let related = self.related.as_ref();
-        related.is_none_or(|all| all.get(endpoint).is_some_and(|others| !others.is_empty()))
+    pub fn is_related(&self, endpoint: &str) -> Option<bool> {
+        let others = self.related.as_ref()?.get(endpoint);
+        Some(others.is_some_and(|others| !others.is_empty()))
     }
 
     /// Returns whether this unit has certainly been the leader since the databags were read.

@@ -26,19 +26,13 @@ const METRICS: &str = "metrics-endpoint";
 const DASHBOARD: &str = "grafana-dashboard";
 const LOGGING: &str = "logging";
 
-/// Returns whether an endpoint has a relation, if Juju has reported that.
-fn is_related(ctx: &Context, endpoint: &str) -> Option<bool> {
-    let others = ctx.juju.related.as_ref()?.get(endpoint);
-    Some(others.is_some_and(|others| !others.is_empty()))
-}
-
 /// Returns the host and the port on which this unit serves metrics; `None` if nobody wants them.
 pub async fn listener(ctx: &Context) -> Option<(String, u16)> {
     let address = ctx.juju.address.as_str();
     if let Some(port) = ctx.options.metrics_port {
         return Some((address.to_owned(), port));
     }
-    let host = match is_related(ctx, METRICS).zip(is_related(ctx, AGENT)) {
+    let host = match ctx.juju.is_related(METRICS).zip(ctx.juju.is_related(AGENT)) {
         Some((false, false)) => return None,
         // The agent runs on this machine. Units that share one have loopback addresses of their own.
         Some((false, true)) if !address.parse().is_ok_and(|it: IpAddr| it.is_loopback()) => {
@@ -83,7 +77,7 @@ pub async fn keep(ctx: &mut Context) -> anyhow::Result<()> {
 }
 
 async fn keep_endpoint(ctx: &Context, endpoint: &str) -> anyhow::Result<()> {
-    let relations = match is_related(ctx, endpoint) {
+    let relations = match ctx.juju.is_related(endpoint) {
         None => return Ok(()),
         Some(false) => Vec::new(),
         Some(true) => ctx.tools.relation_ids(endpoint).await?,
@@ -91,7 +85,7 @@ async fn keep_endpoint(ctx: &Context, endpoint: &str) -> anyhow::Result<()> {
     // Trouble with one relation does not affect the others.
     let mut result = Ok(());
     for relation in &relations {
-        result = result.and(Box::pin(tell(ctx, endpoint, relation)).await);
+        result = result.and(Box::pin(publish(ctx, endpoint, relation)).await);
     }
     if endpoint == LOGGING {
         result = result.and(Box::pin(forward_logs(ctx, &relations)).await);
@@ -100,7 +94,7 @@ async fn keep_endpoint(ctx: &Context, endpoint: &str) -> anyhow::Result<()> {
 }
 
 /// Writes the databags of one relation, and fails if the other side rejects them.
-async fn tell(ctx: &Context, endpoint: &str, relation: &str) -> anyhow::Result<()> {
+async fn publish(ctx: &Context, endpoint: &str, relation: &str) -> anyhow::Result<()> {
     let (tools, topology) = (&ctx.tools, Topology::of(ctx));
     let target = async || {
         let (host, port) = listener(ctx).await.context("this unit serves no metrics")?;

@@ -5,7 +5,7 @@
 //! one from there as soon as there is one. Related applications change to TLS once all servers that answer accept it,
 //! and the servers stop to accept it only after the applications have changed back.
 //!
-//! Between the units, [`members`] switches TLS on and off. [`transfer`] brings the authorities of clients' certificates.
+//! Between the units, [`members`] switches TLS on and off. `transfer` brings the authorities of clients' certificates.
 
 mod issuer;
 pub mod members;

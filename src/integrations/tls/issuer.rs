@@ -134,7 +134,7 @@ fn list<T: DeserializeOwned>(bag: &Databag, key: &str) -> Vec<T> {
 ///
 /// When a hook tool fails.
 pub async fn find(ctx: &Context) -> anyhow::Result<Option<Issuer>> {
-    if !ctx.juju.may_be_related(ENDPOINT) {
+    if ctx.juju.is_related(ENDPOINT) == Some(false) {
         return Ok(None);
     }
     let relations = ctx.tools.relation_ids(ENDPOINT).await?;

@@ -58,7 +58,7 @@ pub async fn keep(ctx: &mut Context, workload: &Workload) -> anyhow::Result<Opti
 /// Returns the certificates from all related applications. The leader also tells them which format the charm prefers.
 async fn received(ctx: &Context) -> anyhow::Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
-    if !ctx.juju.may_be_related(ENDPOINT) {
+    if ctx.juju.is_related(ENDPOINT) == Some(false) {
         return Ok(found);
     }
     for relation in ctx.tools.relation_ids(ENDPOINT).await? {
