@@ -24,6 +24,16 @@ fn debian_13_scales_switches_over_and_reboots() {
         world.expect_services(&unit.name);
     }
 
+    // The restrictions of the watcher's service allow it to serve metrics.
+    let model = &world.model;
+    model.configure(&[("metrics-port", "9121")]);
+    let address = model.unit("valkey/0").address;
+    model.wait_until("the unit serves metrics", testkit::model::A_UNIT, || {
+        let page = testkit::prometheus::scrape(address)?;
+        let is_complete = page.contains("\nvalkey_fault_tolerance 1\n");
+        is_complete.then_some(()).ok_or(page)
+    });
+
     let started = Instant::now();
     world.model.add_units(1);
     world.settled(4);
