@@ -8,7 +8,7 @@ use juju::hook_tools::{Status, StatusKind};
 use planner::{
     Observation, Plan, Reason, Severity, UnitName, invariants,
     numbers::majority,
-    observation::Role,
+    observation::{Lease, Role},
     peer_data::{LockPurpose, UnitState},
 };
 use workload::{Workload, WorkloadError, systemd::kernel_complaints};
@@ -181,13 +181,13 @@ fn problems(seen: &Observation) -> Option<(Health, String)> {
 fn planned_change(seen: &Observation, name: &UnitName) -> Option<&'static str> {
     let unit = seen.units.get(name)?;
     let holds_lock = seen.lock_holder() == Some(name);
+    // A Sentinel restarts with only the lease.
+    let holds_lease = matches!(&seen.lease, Lease::Other(holder) if holder == name.as_str());
+    let restarts = holds_lease || holds_lock && unit.data.lock.wants == Some(LockPurpose::Restart);
     match unit.data.state {
         _ if unit.dying => Some("is leaving"),
-        // Its databag, even with its address, can be older than what the Sentinels know.
-        UnitState::New => (holds_lock || seen.is_reachable(name) || seen.may_have_unknown_unit())
-            .then_some("is joining"),
-        UnitState::Member => (holds_lock && unit.data.lock.wants == Some(LockPurpose::Restart))
-            .then_some("is restarting"),
+        UnitState::New => unit.data.foreign.is_none().then_some("is joining"),
+        UnitState::Member => restarts.then_some("is restarting"),
         UnitState::Detached | UnitState::Left => None,
     }
 }
@@ -261,6 +261,8 @@ fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
         })
     });
     let expected = seen.units.values().filter(|unit| !unit.dying).count();
+    let mut known = members.iter().filter_map(|unit| seen.units.get(unit));
+    let restarts = known.any(|unit| unit.data.lock.wants == Some(LockPurpose::Restart));
     let primary = seen.primary();
     let (kind, rest) = match (blocked, problems(seen)) {
         (Some(problem), _) => (StatusKind::Blocked, Some(problem)),
@@ -279,6 +281,10 @@ fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
             (StatusKind::Maintenance, Some(text))
         }
         (None, Some((Health::Changing, text))) => (StatusKind::Maintenance, Some(text)),
+        (None, None) if restarts => {
+            let text = "units restart one at a time".to_owned();
+            (StatusKind::Maintenance, Some(text))
+        }
         (None, None) => (StatusKind::Active, None),
     };
     let works = primary.map_or_else(|| "no primary".to_owned(), |it| format!("primary {it}"));
@@ -295,8 +301,14 @@ fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
 pub fn of_application_without_leader(ctx: &Context, seen: &Observation) -> Status {
     let mut status = of_application(ctx, seen);
     let newest = ctx.juju.app_wanted.newest_copy.as_ref();
-    if let Some(copy) = newest.filter(|copy| copy.storage.is_some()) {
-        status.message = format!("{}; if no unit remains, {}", status.message, copy.away());
+    if let Some(storage) = newest.and_then(|copy| copy.storage.as_ref()) {
+        let flag = format!("--attach-storage {storage}");
+        if !status.message.contains(&flag) {
+            status.message = format!(
+                "{}; if you remove all units, add the next one with `{flag}`",
+                status.message
+            );
+        }
     }
     status
 }
@@ -366,6 +378,14 @@ mod tests {
     fn the_application_waits_after_a_failure_but_not_during_a_planned_change() {
         for (case, expected) in [
             ("me=0 0:P 1:R 2:R", "active: primary valkey/0"),
+            (
+                "me=0 0:P 1:R 2:R restart=1",
+                "maintenance: primary valkey/0; units restart one at a time",
+            ),
+            (
+                "me=0 0:P 1:Rz 2:R lease=valkey/1",
+                "maintenance: primary valkey/0; valkey/1 is restarting",
+            ),
             ("me=0 0:N 1:N", "waiting: no primary"),
             (
                 "me=0 0:P 1:R 2:R 3:J 4:N lock=3",

@@ -244,7 +244,9 @@ fn next_steps(seen: &Observation, unit: &UnitName) -> String {
     let mut text = if there {
         format!("decided: {unit} becomes the primary within seconds")
     } else {
-        format!("decided: {unit} does not answer now, and becomes the primary when it is back")
+        format!(
+            "decided: {unit} starts as the primary: within seconds if its machine is up, otherwise when it is back"
+        )
     };
     let members = seen.members();
     let fence = planner::numbers::min_replicas_to_write(members.len());

@@ -443,7 +443,7 @@ const fn advice(reason: &Reason) -> Option<&'static str> {
             "bring the missing unit back; if that is impossible, choose another unit's data with action `confirm-data-source` on the leader",
         ),
         Reason::TooFewSentinels { .. } => Some(
-            "bring the missing units back; remove those that will not come back with `juju remove-unit --force`",
+            "bring the missing units back; remove those that will not come back with `juju remove-unit --force`, and see action `confirm-data-source`",
         ),
         Reason::NoPrimary => Some(
             "if this persists, check the Sentinels with action `show-topology`; after a full outage, choose the data with action `confirm-data-source`",

@@ -56,7 +56,7 @@ async fn try_lease(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
         .await?;
     anyhow::ensure!(
         confirmed,
-        "another unit holds it, or fewer than {wanted} replicas acknowledged it"
+        "another unit holds it, or too few replicas acknowledged it"
     );
     Ok(())
 }
