@@ -55,7 +55,7 @@ pub fn relation_get(model: &Model, unit: &str, whose: &str) -> Value {
     serde_json::from_str(json).expect("a databag is JSON")
 }
 
-/// Waits until a unit is `blocked` or `waiting` with a message that contains all `words`.
+/// Waits until a unit is not `active`, and its message contains all `words`.
 pub fn says(model: &Model, unit: &str, words: &[&str]) -> Unit {
     model.wait_until(
         &format!("the status of {unit} contains {words:?}"),
@@ -65,7 +65,8 @@ pub fn says(model: &Model, unit: &str, words: &[&str]) -> Unit {
             let unit = units
                 .find(|other| other.name == unit)
                 .ok_or("it has no address yet")?;
-            let matches_words = ["blocked", "waiting"].contains(&unit.workload.as_str())
+            let matches_words = ["blocked", "waiting", "maintenance"]
+                .contains(&unit.workload.as_str())
                 && words.iter().all(|word| unit.message.contains(word));
             if matches_words {
                 Ok(unit)
