@@ -29,7 +29,10 @@ use crate::{
     observe,
 };
 use juju::ToolError;
-use planner::{Intent, Observation, Plan, Step, invariants, observation::Process};
+use planner::{
+    Intent, Observation, Plan, Step, invariants,
+    observation::{Lease, Process},
+};
 
 use self::{
     pacing::{Applied, Next, Pacing},
@@ -100,6 +103,8 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<(Outcome, 
     let mut pacing = Pacing::new(intent);
     let mut progress = Progress::default();
     let mut failure: Option<Failure> = None;
+    // The primary that related applications are known to have.
+    let mut published = None;
     while !pacing.exhausted() {
         let seen = observe::observe(ctx, intent.clone()).await;
         let plan = planner::plan(&seen);
@@ -116,6 +121,15 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<(Outcome, 
         match pacing.next(&plan, applied, begun.elapsed()) {
             Next::Observe => {}
             Next::Pause(pause) => {
+                // Juju passes a new address on only when the hook ends, so a later hook does the waiting.
+                let may_end = *intent == Intent::Reconcile && seen.lease != Lease::Mine;
+                if may_end && seen.primary() != published {
+                    match Box::pin(valkey_client::names_former_primary(ctx, &seen)).await {
+                        Some(true) => return Ok((Outcome { seen, plan }, failure)),
+                        Some(false) => published = seen.primary(),
+                        None => {}
+                    }
+                }
                 tokio::time::sleep(pause).await;
                 // A unit can take so long to leave that others begin to leave, or are gone.
                 if *intent == Intent::Leave {

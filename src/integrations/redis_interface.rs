@@ -41,6 +41,16 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns whether this unit has published another primary than the current one; `None` if that cannot be known now.
+pub(super) async fn names_former_primary(ctx: &Context, seen: &Observation) -> Option<bool> {
+    let Some(relation) = ctx.juju.redis_relations.first() else {
+        return Some(false);
+    };
+    let primary = primary_host(ctx, seen)?;
+    let known = ctx.tools.relation_get(relation, &ctx.env.unit).await.ok()?;
+    Some(known.get("hostname").is_some_and(|named| *named != primary))
+}
+
 /// Publishes the address of the primary while the servers are open, and withdraws it otherwise.
 pub(super) async fn tell(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
     let (mut host, mut port) = (String::new(), String::new());

@@ -195,6 +195,27 @@ pub async fn follow_primary(ctx: &mut Context) {
     answer_all(ctx, &seen).await;
 }
 
+/// Returns whether this unit has published another primary to related applications than the current one; `None` if that
+/// cannot be known now.
+pub async fn names_former_primary(ctx: &Context, seen: &Observation) -> Option<bool> {
+    let answers = ctx.juju.leads_still() && !ctx.juju.app_wanted.client_users.is_empty();
+    if answers {
+        let primary = Endpoints::of(ctx, seen)?.primary;
+        for relation in ctx.tools.relation_ids(ENDPOINT).await.ok()? {
+            let own = &ctx.juju.application;
+            let bag = ctx.tools.relation_get_app(&relation, own).await.ok()?;
+            let list = bag.get("requests").map_or("", String::as_str);
+            let list: Value = serde_json::from_str(list).unwrap_or_default();
+            let flat = bag.get("endpoints").map(String::as_str);
+            let named = flat.or(list[0]["endpoints"].as_str());
+            if named.is_some_and(|named| named != primary) {
+                return Some(true);
+            }
+        }
+    }
+    redis_interface::names_former_primary(ctx, seen).await
+}
+
 /// Updates the answers within an action.
 async fn answer_all(ctx: &Context, seen: &Observation) {
     let Some(endpoints) = Endpoints::of(ctx, seen) else {

@@ -432,3 +432,29 @@ fn applications_can_be_related_before_valkey_runs_and_wait_for_nobody_that_is_do
     });
     early.primary().unwrap();
 }
+
+#[test]
+fn a_leader_whose_server_crashed_publishes_the_next_primary_before_it_copies_the_data() {
+    let model = Model::deployed(3);
+    deploy(&model, "web", &[]);
+    let before = wait_for_login(&model, "web");
+    let settled = model.settled(3, A_UNIT);
+    model.handle(&["leader", &settled.primary.name]);
+    model.settled(3, A_UNIT);
+    let delay_copies = |seconds| {
+        for unit in &settled.replicas {
+            let command = ["CONFIG", "SET", "repl-diskless-sync-delay", seconds];
+            model.server(unit.address).unwrap().call(&command).unwrap();
+        }
+    };
+    delay_copies("600");
+    kill(model.server_process(settled.primary.address));
+    // A hook that waits for the copy ends only at its limit.
+    let limit = valkey_operator::limits::RECONCILE_LIMIT * 9 / 10;
+    model.wait_until("the application knows the next primary", limit, || {
+        let now = given(&model, "web")?.endpoints;
+        (now != before.endpoints).then_some(()).ok_or(now)
+    });
+    delay_copies("0");
+    model.settled(3, A_UNIT);
+}
