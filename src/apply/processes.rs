@@ -335,16 +335,14 @@ async fn save_and_end(
     }
     let asked_at = machine::now();
     // The offset moves until the server exits. The charm records the one that the server itself saves.
-    match client.shutdown(ShutdownSave::Save, SERVER_STOP_LIMIT).await {
+    match shut_down(&client, workload, ShutdownSave::Save).await {
         // The closed connection only shows that the server is gone, not that it has saved.
         Ok(()) => return Ok(has_saved(workload, asked_at).await),
         Err(error) => {
             warn!(error = %error, "The server did not save and exit");
             // A full disk must not prevent the departure of a unit whose data other units have.
             if replicated && !matches!(error, ValkeyError::Timeout { .. }) {
-                client
-                    .shutdown(ShutdownSave::NoSave, SERVER_STOP_LIMIT)
-                    .await?;
+                shut_down(&client, workload, ShutdownSave::NoSave).await?;
             } else if !error.is_silent() {
                 // The server said why it continues to run. Waiting for it to exit would only delay the hook.
                 return Err(error.into());
@@ -352,6 +350,24 @@ async fn save_and_end(
         }
     }
     Ok(false)
+}
+
+/// Asks the server to exit, and waits until it closes the connection or its process is gone.
+async fn shut_down(
+    client: &valkey::ServerClient,
+    workload: &Workload,
+    save: ShutdownSave,
+) -> Result<(), ValkeyError> {
+    let exited = async {
+        // Most servers have closed the connection by then, and watching a process costs calls to its service manager.
+        tokio::time::sleep(valkey::limits::COMMAND_TIMEOUT).await;
+        workload.exited(Service::Server).await
+    };
+    tokio::select! {
+        biased;
+        closed = client.shutdown(save, SERVER_STOP_LIMIT) => closed,
+        Ok(()) = Box::pin(exited) => Ok(()),
+    }
 }
 
 /// Returns whether the server has written its snapshot since `asked_at`. Otherwise it was killed before it had saved.

@@ -634,3 +634,14 @@ fn a_unit_that_returned_as_the_primary_needs_no_other_member() {
          104148 remove-unit 2",
     );
 }
+
+/// A server exited for a restart, but the hook did not see its connection close, and waited for five minutes.
+#[test]
+fn a_restart_goes_on_when_the_answer_to_the_shutdown_is_lost() {
+    holds(
+        "seed=1399 units=3 juju=4.0
+         74195 lose-answer 2 119
+         74209 add-unit-reusing
+         110000 start-option 2",
+    );
+}
