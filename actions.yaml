@@ -103,6 +103,82 @@ import-data:
   required: [host]
   additionalProperties: false
 
+create-backup:
+  description: |
+    Copies a snapshot of all data from a replica to the store, and returns the id of the backup. A large
+    backup goes on after the action has ended; list-backups shows its progress.
+  params:
+    wait: &wait
+      type: integer
+      minimum: 0
+      maximum: 86400
+      default: 10
+      description: >-
+        Seconds to wait for the end. The work goes on afterwards. No hook of this unit runs while the
+        action waits.
+    format: *format
+  additionalProperties: false
+
+list-backups:
+  description: |
+    Lists the backups in the store and when they were verified, the times that can be restored, and the
+    progress or result of the last backup, drill or restore that was requested from this unit.
+  params:
+    path: &path
+      type: string
+      description: "Folder in the same bucket, for example that of another application. Default: its own."
+    output:
+      type: string
+      enum: [table, json]
+      description: Also return the list in the result `backups`, as Canonical's charm does.
+    format: *format
+  additionalProperties: false
+
+verify-backup:
+  description: |
+    Loads a backup into a throw-away server, compares its checksum and number of keys, and records the
+    result. The application's data does not change.
+  params:
+    backup-id:
+      type: string
+      description: "Backup to verify. Default: the newest."
+    wait: *wait
+    format: *format
+  additionalProperties: false
+
+delete-backup:
+  description: |
+    Deletes a backup from the store. This cannot be undone. The times that can be restored stay the same.
+  params:
+    backup-id:
+      type: string
+      description: Backup to delete.
+    format: *format
+  required: [backup-id]
+  additionalProperties: false
+
+restore:
+  description: |
+    Replaces all data with a backup or with its state at a point in time. Runs on any unit. The action
+    checks everything and backs up the present data first. Clients keep using the present data until the
+    restored data replaces it in one step, so the servers need memory for both. Users and passwords stay.
+  params:
+    backup-id:
+      type: string
+      description: Backup to restore.
+    restore-to-time:
+      type: string
+      description: >-
+        Instead of a backup: the last second whose writes are kept, for example 2026-12-17T10:15:00Z, or
+        `latest` for everything that the store has.
+    source:
+      type: string
+      description: Whose log to use, as list-backups names it, if several applications have used the folder.
+    path: *path
+    wait: *wait
+    format: *format
+  additionalProperties: false
+
 rotate-client-passwords:
   description: |
     Gives the users of related applications new passwords. The applications get them through Juju. The

@@ -126,3 +126,41 @@ options:
       charmed-replication, charmed-stats, charmed-sentinel-peers and charmed-sentinel-operator, each
       optional. Grant it to the application. Without it, the charm generates the passwords. Changes of the
       option or the secret are applied without a restart. Removing the option keeps the passwords.
+  backup-store:
+    type: secret
+    description: |
+      A secret that describes the store for backups, in place of a relation with an integrator charm. For
+      S3, its keys are `endpoint`, `bucket`, `access-key` and `secret-key`, and optionally `path`, `region`
+      and `tls-ca-chain`. With the key `provider`, it can also describe a store at `azure` or `gcs`. Grant
+      it to the application. Changes of the option or the secret are applied without a restart.
+  backup-schedule:
+    type: string
+    default: 1d
+    description: |
+      When backups are made once there is a store: an interval (6h, 1d) or a cron expression in UTC
+      (`30 2 * * *`). Empty means never. The first backup is made at once, and so is one that was missed.
+  backup-keep:
+    type: int
+    default: 7
+    description: |
+      Number of scheduled backups that are kept however old they are. The newest verified backup is also
+      kept, and so are all that were not made by the schedule.
+  backup-keep-days:
+    type: int
+    default: 7
+    description: |
+      Number of days for which all scheduled backups are kept, and for which a restore to a point in time
+      can go back.
+  backup-verify-schedule:
+    type: string
+    default: 1d
+    description: |
+      When the newest backup is downloaded and loaded into a throw-away server, to prove that it can be
+      restored: an interval or a cron expression in UTC. Empty means never.
+  backup-log-seconds:
+    type: int
+    default: 60
+    description: |
+      How many seconds of writes the loss of all units may cost, 5 to 3600. With a store and
+      `persistence=aof`, the primary's log is copied to the store often enough for that, which also allows
+      restores to a point in time. The store receives every write. 0 switches this off.

@@ -282,6 +282,27 @@ tests:
         exp_samples:
           - {labels: '{alertname="ValkeyCertificateNotRenewed"}', value: 1}
 
+  - name: a drill fails and the store goes away
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'valkey_backup_failing{juju_application="v", juju_unit="v/0"}', values: '0x19 1x20'}
+      - {series: 'valkey_backup_late{juju_application="v", juju_unit="v/0"}', values: '0x19 1x20'}
+      - {series: 'valkey_backup_broken{juju_application="v", juju_unit="v/0"}', values: '0x19 1x20'}
+      - {series: 'valkey_backup_log_late{juju_application="v", juju_unit="v/0"}', values: '0x19 1x20'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 34m
+        exp_samples:
+          - {labels: '{alertname="ValkeyBackupBroken"}', value: 1}
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="ValkeyBackupsFailing"}', value: 1}
+          - {labels: '{alertname="ValkeyBackupLate"}', value: 1}
+          - {labels: '{alertname="ValkeyBackupBroken"}', value: 1}
+          - {labels: '{alertname="ValkeyBackupLogBehind"}', value: 1}
+
   - name: a machine fails, then the collector
     interval: 1m
     input_series:

@@ -168,3 +168,39 @@ groups:
           summary: "The certificate of {{ $labels.juju_unit }} expires soon and was not replaced."
           description: See in juju status why the issuer does not answer.
           runbook: docs/reference/alerts.md#valkeycertificatenotrenewed
+
+      - alert: ValkeyBackupsFailing
+        expr: max by (juju_model, juju_model_uuid, juju_application) (valkey_backup_failing) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Backups of {{ $labels.juju_application }} fail."
+          description: See the reason in juju status.
+          runbook: docs/reference/alerts.md#valkeybackupsfailing
+
+      - alert: ValkeyBackupLate
+        expr: max by (juju_model, juju_model_uuid, juju_application) (valkey_backup_late) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The scheduled backup of {{ $labels.juju_application }} is late."
+          description: See juju status, and run the action list-backups.
+          runbook: docs/reference/alerts.md#valkeybackuplate
+
+      - alert: ValkeyBackupBroken
+        expr: max by (juju_model, juju_model_uuid, juju_application) (valkey_backup_broken) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A backup of {{ $labels.juju_application }} cannot be restored."
+          description: See the reason with the action list-backups, and make another backup.
+          runbook: docs/reference/alerts.md#valkeybackupbroken
+
+      - alert: ValkeyBackupLogBehind
+        expr: max by (juju_model, juju_model_uuid, juju_application) (valkey_backup_log_late) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The store lacks recent writes of {{ $labels.juju_application }}."
+          description: Check the connection from the primary to the store.
+          runbook: docs/reference/alerts.md#valkeybackuplogbehind

@@ -2,9 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
+use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
@@ -69,6 +70,8 @@ pub struct Context {
     pub services_note: Option<String>,
     /// What is wrong with the relations for monitoring, shown if the unit is otherwise active.
     pub monitoring_note: Option<String>,
+    /// What the backup service is doing for a person or cannot do, shown if the unit is otherwise active.
+    pub backup_note: Option<String>,
     /// Why a related application gets no user, shown if the unit is otherwise active.
     pub clients_note: Option<String>,
     /// Why TLS for clients is not as the options say, shown if the unit is otherwise active.
@@ -182,6 +185,19 @@ pub struct WatchFile {
     pub credentials: BTreeMap<String, String>,
 }
 
+impl WatchFile {
+    /// Reads the file.
+    ///
+    /// # Errors
+    ///
+    /// When it is missing or damaged.
+    pub async fn read(path: &Path) -> anyhow::Result<Self> {
+        let bytes = workload::read(path).await?;
+        let bytes = bytes.with_context(|| format!("{} does not exist", path.display()))?;
+        serde_json::from_slice(&bytes).context("cannot parse the watcher's configuration")
+    }
+}
+
 impl JujuState {
     /// Returns whether an endpoint has a relation, if Juju has reported that. It saves hooks from asking for each one.
     #[must_use]
@@ -268,6 +284,7 @@ impl Context {
             extra_hosts,
             services_note: None,
             monitoring_note: None,
+            backup_note: None,
             clients_note: None,
             tls_note: None,
             tls_changing: None,

@@ -107,7 +107,7 @@ async fn prepare(ctx: &mut Context, event: &Event) -> anyhow::Result<()> {
     let upgraded = matches!(event, Event::UpgradeCharm);
     if upgraded {
         // The watcher would go on as the old program, which the upgrade has replaced.
-        apply::stop_watch(ctx).await?;
+        apply::stop_charm_services(ctx).await?;
         apply::take_up(ctx).await;
     } else {
         apply::refresh_watch(ctx).await?;

@@ -6,6 +6,7 @@
 
 pub mod actions;
 pub mod apply;
+pub mod backups;
 mod certificate;
 pub mod clients;
 pub mod context;

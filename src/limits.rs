@@ -34,6 +34,73 @@ pub const IMPORT_LEASE_PATIENCE: Duration = Duration::from_secs(300);
 /// Maximum time for saving the data that an import replaces. Valkey saves some hundred MiB per second.
 pub const IMPORT_SAVE_LIMIT: Duration = Duration::from_secs(600);
 
+/// How often the backup service reads its files and the append-only file. It has to see each of the server's files, of which
+/// a saturated server begins one every second or two.
+pub const BACKUP_POLL: Duration = Duration::from_millis(250);
+
+/// How often each unit reads the store, to notice that it is gone or that a backup is missing. Requests cost money.
+pub const BACKUP_SURVEY_PERIOD: Duration = Duration::from_secs(60);
+
+/// Shortest pause before the store is asked the same again.
+pub const BACKUP_PAUSE_MIN: Duration = Duration::from_secs(2);
+
+/// Longest pause after scheduled work has failed. Each attempt may cost a replica a snapshot.
+pub const BACKUP_RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// A request that the service has not taken by then is void, because its action has reported a failure.
+pub const BACKUP_REQUEST_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long an action waits for the store itself, while no hook of the unit can run.
+pub const BACKUP_ACTION_LIMIT: Duration = Duration::from_secs(30);
+
+/// Time to clean up after a job: less than the service has to stop.
+pub const BACKUP_TIDY_LIMIT: Duration = Duration::from_secs(3);
+
+/// How often progress is reported. Google accepts one change of an object per second.
+pub const BACKUP_PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+
+/// How long the status shows a failure that no action has reported: until the next working day.
+pub const BACKUP_FAILURE_SHOWN: Duration = Duration::from_secs(24 * 3600);
+
+/// How far a replica may lag and still give a snapshot. It acknowledges once a second.
+pub const BACKUP_REPLICA_LAG_MAX: Duration = Duration::from_secs(5);
+
+/// Number of seconds that a backup tries as its id: one for each unit of a large application.
+pub const BACKUP_ID_TRIES: usize = 16;
+
+/// Longest error text of the backup service, in characters. It may end with lines of a server's log.
+pub const BACKUP_TEXT_MAX: usize = 1000;
+
+/// Niceness of the backup service: a tenth of the processor time that a busy server gets.
+pub const BACKUP_NICENESS: i32 = 10;
+
+/// Time for a throw-away server to open its socket, at its low priority on a busy machine.
+pub const SCRATCH_START_LIMIT: Duration = Duration::from_secs(60);
+
+/// Address space of a throw-away server in addition to its data: mostly stacks, which it hardly touches.
+pub const SCRATCH_MEMORY_MIN_BYTES: u64 = 192 * 1024 * 1024;
+
+/// Share of the primary's memory limit that a restore may fill. Above the limit, the server would evict keys.
+pub const RESTORE_MEMORY_PERCENT: u64 = 95;
+
+/// Number of parts of a log that are downloaded at a time. Most are small, but all may be large.
+pub const LOG_DOWNLOADS: usize = 4;
+
+/// How long a restore waits for all replicas to confirm its last transaction. By then, a primary drops a silent one.
+pub const RESTORE_CONFIRM_LIMIT: Duration = Duration::from_secs(30);
+
+/// Age at which a new log begins, because logs expire only as a whole.
+pub const LOG_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Size at which a new log begins, unless its snapshot is large: a server replays this in about half a minute.
+pub const LOG_BYTES_LONG: u64 = 1024 * 1024 * 1024;
+
+/// Number of a server's files that a log may hold open while the store is away.
+pub const LOG_FILES_MAX: usize = 100;
+
+/// Number of logs that a unit uploads at a time. Each has a part in memory.
+pub const LOGS_AT_ONCE: usize = 3;
+
 // --- Workload -------------------------------------------------------------------------------
 
 /// Maximum time between the last recorded offset and the last write to a data set's log. If the log is newer, the

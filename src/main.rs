@@ -1,6 +1,6 @@
 //! The charm's one binary: Juju dispatches every hook and action to it.
 //!
-//! Without arguments it runs what the environment says. `watch` is its only long-lived mode; `plan`
+//! Without arguments it runs what the environment says. `watch` and `backup` are long-lived; `plan`
 //! and `verify` explain without acting.
 
 use std::{path::PathBuf, process::ExitCode};
@@ -8,7 +8,7 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::{Parser, Subcommand};
 use juju::Environment;
 use valkey_operator::{
-    actions, dispatch,
+    actions, backups, dispatch,
     logging::{self, Output},
     offline, watcher,
 };
@@ -26,6 +26,12 @@ enum Command {
     /// Wakes the charm when Sentinel announces a change; started by the charm itself.
     Watch {
         /// What to watch, written by the charm.
+        #[arg(long)]
+        file: PathBuf,
+    },
+    /// Makes, verifies and restores backups; started by the charm itself.
+    Backup {
+        /// The watcher's configuration.
         #[arg(long)]
         file: PathBuf,
     },
@@ -88,6 +94,7 @@ fn main() -> ExitCode {
     let result = runtime.block_on(async {
         match command {
             Some(Command::Watch { file }) => watcher::run(&file).await.map(|()| ExitCode::SUCCESS),
+            Some(Command::Backup { file }) => backups::run(&file).await.map(|()| ExitCode::SUCCESS),
             Some(Command::PreStart { file }) => Box::pin(offline::pre_start::run(&file))
                 .await
                 .map(|()| ExitCode::SUCCESS),

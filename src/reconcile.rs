@@ -22,8 +22,8 @@ use crate::{
     apply,
     context::Context,
     integrations::{
-        credentials, exposed_passwords, kubernetes_services, manual_changes, monitoring, peers,
-        redis_interface, tls, valkey_client,
+        backup_store, credentials, exposed_passwords, kubernetes_services, manual_changes,
+        monitoring, peers, redis_interface, tls, valkey_client,
     },
     limits::RECONCILE_LIMIT,
     observe,
@@ -80,6 +80,7 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
     if !leaving {
         manual_changes::keep(ctx, &seen).await;
         monitoring::keep(ctx).await?;
+        backup_store::keep(ctx).await?;
     }
 
     // Last, because Juju refuses the whole hook if the leadership moves between a leader's write and the hook's end.

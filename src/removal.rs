@@ -23,7 +23,7 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
         "removal blocked: Juju does not say which other units are being removed; it runs this hook again"
     );
     // The watcher would wake a charm that has nothing left to do.
-    apply::stop_watch(ctx).await?;
+    apply::stop_charm_services(ctx).await?;
     let left = reconcile::run(ctx, Intent::Leave).await.map(drop);
     match &left {
         Ok(()) => {
@@ -65,9 +65,9 @@ pub async fn stop(ctx: &mut Context) -> anyhow::Result<()> {
 async fn end_in_order(ctx: &mut Context) -> anyhow::Result<()> {
     let gone = matches!(ctx.juju.mine.state, UnitState::Left | UnitState::Detached);
     if gone || ctx.juju.dying {
-        apply::stop_watch(ctx).await?;
+        apply::stop_charm_services(ctx).await?;
     } else if ctx.juju.mine.state == UnitState::Member && PebbleWorkload::is_possible() {
-        apply::stop_watch(ctx).await?;
+        apply::stop_charm_services(ctx).await?;
         Box::pin(graceful_shutdown::of_pod(ctx)).await;
         peers::flush(ctx).await?;
     }
@@ -99,7 +99,7 @@ async fn end(env: Environment, tools: HookTools) -> anyhow::Result<()> {
             return Ok(());
         }
     };
-    apply::stop_watch(&ctx).await?;
+    apply::stop_charm_services(&ctx).await?;
     if let Some(workload) = &ctx.workload {
         for service in [Service::Sentinel, Service::Server] {
             if workload

@@ -155,7 +155,7 @@ pub async fn fingerprint(workload: &Workload, service: Service) -> Option<String
     let launch = match service {
         Service::Server => server_launch(binary.path, workload.layout()),
         Service::Sentinel => sentinel_launch(binary.path, workload.layout()),
-        Service::Watch => return None,
+        Service::Watch | Service::Backup => return None,
     };
     let mut found = workload.fingerprint(service, &build, &launch).await.ok()?;
     found.truncate(FINGERPRINT_CHARACTERS);

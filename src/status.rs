@@ -38,7 +38,12 @@ pub fn of_unit(ctx: &Context, seen: &Observation, plan: &Plan) -> Status {
         status.message = with_advice(ctx, &status.message);
     }
     if status.kind == StatusKind::Active {
-        let own = [&ctx.manual_settings, &ctx.tls_note, &ctx.monitoring_note];
+        let own = [
+            &ctx.manual_settings,
+            &ctx.tls_note,
+            &ctx.monitoring_note,
+            &ctx.backup_note,
+        ];
         // Only the leader shows what concerns the whole application.
         let common = [&ctx.services_note, &ctx.clients_note];
         let common = common.into_iter().filter(|_| seen.leader);

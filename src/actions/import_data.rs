@@ -20,7 +20,7 @@ use juju::{
 use planner::{Intent, Observation, bytes};
 use valkey::{
     Endpoint, Login, ServerClient,
-    import::{DataClient, DataFacts, Import, WRITES_LOOK, took_writes},
+    import::{DataClient, DataFacts, Import, WRITES_LOOK, memory_limit, took_writes},
     limits::{IMPORT_CALL_LIMIT, SERVER_PORT},
 };
 use workload::{Backend as _, Keep, Workload, limits::FREE_SPACE_MARGIN_BYTES};
@@ -117,7 +117,7 @@ pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::
     }
     let databases = server.config_get(&["databases"]).await?;
     let databases = databases.get("databases").and_then(|it| it.parse().ok());
-    let import = Import::begin(&source, &target, &before, &ours, databases.unwrap_or(1)).await?;
+    let import = Import::begin(&source, &target, &before, databases.unwrap_or(1)).await?;
     let done = copy_and_switch(ctx, &seen, &request, &source, &server, &before, &import).await;
     if done.is_err()
         && let Err(error) = import.clear().await
@@ -368,12 +368,7 @@ fn refusal(
             ours.total()
         ));
     }
-    let limit = match ours.limit_bytes {
-        // Leave the rest to the system, and to snapshots, which need memory while clients write.
-        0 => memory_bytes.map(|all| all / 4 * 3),
-        limit => Some(limit),
-    };
-    let room = limit?.saturating_sub(ours.bytes);
+    let room = memory_limit(ours.limit_bytes, memory_bytes)?.saturating_sub(ours.bytes);
     (from.bytes > room).then(|| {
         format!(
             "the data of {host} takes {} of memory, but only {} are available: raise option `maxmemory` or use larger machines",

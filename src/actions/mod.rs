@@ -5,6 +5,7 @@
 //! a number.
 
 pub mod answer;
+pub mod backups;
 pub mod confirm_data_source;
 pub mod failover_history;
 pub mod fault_tolerance;
@@ -124,6 +125,9 @@ async fn run_action(
                 .context("parameter `unit` is missing")?;
             let empty = parameters.get("empty").and_then(Value::as_bool);
             confirm_data_source::run(ctx, &unit, empty == Some(true)).await
+        }
+        "create-backup" | "list-backups" | "verify-backup" | "delete-backup" | "restore" => {
+            Box::pin(backups::run(ctx, name, parameters)).await
         }
         "import-data" => Box::pin(import_data::run(ctx, parameters)).await,
         "rotate-client-passwords" => {

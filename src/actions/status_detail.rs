@@ -75,6 +75,8 @@ pub async fn of(ctx: &Context, seen: &Observation, preserved: &[PreservedSet]) -
     detail
         .facts
         .push(("Preserved data", preserved_data(preserved)));
+    let backups = super::backups::detail(ctx).await;
+    detail.facts.extend(backups.map(|it| ("Backups", it)));
     detail.facts.push(("Users", client_users(ctx).await));
     detail
 }

@@ -126,7 +126,8 @@ pub use self::{
     databags::record_position,
     processes::{
         delete_passwords, end_server, note_units, prepare_server, refresh_watch, renew_unit_files,
-        start_watch, stop_sentinel, stop_watch, take_up, watch_who_still_serves,
+        start_charm_service, start_watch, stop_charm_services, stop_sentinel, take_up,
+        watch_who_still_serves,
     },
     replication::set_patience,
     sentinel_users::{

@@ -633,7 +633,9 @@ pub async fn refresh_watch(ctx: &Context) -> anyhow::Result<()> {
     let differs = written
         .zip(content)
         .is_some_and(|(written, content)| written != content);
-    if differs || is_watch_outdated(workload).await {
+    if is_watch_outdated(workload).await {
+        stop_charm_services(ctx).await?;
+    } else if differs {
         stop_watch(ctx).await?;
     }
     Ok(())
@@ -699,8 +701,18 @@ pub async fn start_watch(ctx: &Context) -> anyhow::Result<()> {
             .write(&path, &watch_content(ctx, &workload).await?, PRIVATE)
             .await?;
     }
-    let launch = watch_launch(workload.layout())?;
-    workload.start(Service::Watch, &launch).await?;
+    start_charm_service(&workload, Service::Watch).await
+}
+
+/// Starts the watcher or the backup service, unless it runs.
+///
+/// # Errors
+///
+/// When it does not start.
+pub async fn start_charm_service(workload: &Workload, service: Service) -> anyhow::Result<()> {
+    workload
+        .start(service, &charm_launch(service, workload.layout())?)
+        .await?;
     Ok(())
 }
 
@@ -728,10 +740,10 @@ pub async fn watch_who_still_serves(ctx: &Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn watch_launch(layout: &Layout) -> anyhow::Result<Launch> {
+fn charm_launch(service: Service, layout: &Layout) -> anyhow::Result<Launch> {
     let program = std::env::current_exe().context("cannot find the charm's own program")?;
     let args = [
-        std::ffi::OsString::from("watch"),
+        std::ffi::OsString::from(service.name()),
         "--file".into(),
         layout.watch_file().into(),
     ];
@@ -754,7 +766,7 @@ pub async fn renew_unit_files(ctx: &Context, with_watch: bool) -> anyhow::Result
     let layout = systemd.layout();
     let mut launches = Vec::new();
     if with_watch {
-        launches.push((Service::Watch, watch_launch(layout)?));
+        launches.push((Service::Watch, charm_launch(Service::Watch, layout)?));
     }
     if let Ok(binary) = systemd.server().await {
         launches.extend([
@@ -778,12 +790,17 @@ pub async fn renew_unit_files(ctx: &Context, with_watch: bool) -> anyhow::Result
     Ok(updated)
 }
 
-/// Stops the watcher, if it runs.
+/// Stops the watcher and the backup service, if they run.
 ///
 /// # Errors
 ///
-/// When it does not exit.
-pub async fn stop_watch(ctx: &Context) -> anyhow::Result<()> {
+/// When one does not exit.
+pub async fn stop_charm_services(ctx: &Context) -> anyhow::Result<()> {
+    crate::integrations::backup_store::stop(ctx).await?;
+    stop_watch(ctx).await
+}
+
+async fn stop_watch(ctx: &Context) -> anyhow::Result<()> {
     if let Some(workload) = &ctx.workload {
         workload
             .stop(Service::Watch, Stop::surely(SMALL_STOP_LIMIT))

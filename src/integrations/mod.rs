@@ -2,6 +2,7 @@
 //! with the actual state and changes only what differs. A problem with one resource never affects replication, failover
 //! or the other resources.
 
+pub mod backup_store;
 pub mod credentials;
 pub mod exposed_passwords;
 pub mod kubernetes_services;

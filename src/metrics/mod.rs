@@ -5,6 +5,7 @@
 //!
 //! No label contains anything that a client can choose. Hosts appear only if they are units.
 
+mod backups;
 mod facts;
 mod page;
 mod sentinel;
@@ -24,6 +25,8 @@ pub struct Sample {
     pub sentinel: Option<Sentinel>,
     /// Free space of the storage.
     pub free_bytes: Option<u64>,
+    /// What the backup service knows, if there is a store.
+    pub backups: Option<crate::backups::State>,
     /// Time of the scrape.
     pub now: Timestamp,
 }
@@ -55,5 +58,8 @@ pub fn render(sample: &Sample, facts: &Facts) -> String {
         sample.free_bytes,
     );
     facts.write(&mut page, sample.now);
+    if let Some(state) = &sample.backups {
+        backups::write(&mut page, state, sample.now);
+    }
     page.into_text()
 }

@@ -13,6 +13,7 @@ fn page(text: &str, rejects_writes: bool) -> String {
         server: Some(server),
         sentinel: None,
         free_bytes: None,
+        backups: None,
         now: Timestamp::UNIX_EPOCH,
     };
     let units = [("10.0.0.1".to_owned(), "valkey/1".to_owned())].into();
@@ -98,6 +99,7 @@ fn the_reference_lists_every_metric_and_rules_and_dashboard_use_no_other() {
     }
     let served = names(concat!(
         include_str!("mod.rs"),
+        include_str!("backups.rs"),
         include_str!("facts.rs"),
         include_str!("sentinel.rs"),
         include_str!("server.rs")

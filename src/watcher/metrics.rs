@@ -13,6 +13,7 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
+    backups::{File as _, State},
     clients::{sentinel_client, server_client},
     context::WatchFile,
     limits::{METRICS_PAUSE, METRICS_WAIT},
@@ -77,7 +78,7 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
     let mut facts = Facts::default();
     loop {
         page.wanted.notified().await;
-        let (server, sentinel, recorded, free) = tokio::join!(
+        let (server, sentinel, recorded, free, backups) = tokio::join!(
             ask(
                 &mut to_server,
                 address,
@@ -92,12 +93,14 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
             ),
             timeout(METRICS_WAIT, Facts::read(workload)),
             timeout(METRICS_WAIT, workload.free_space_bytes()),
+            timeout(METRICS_WAIT, State::read(workload)),
         );
         facts = recorded.ok().flatten().unwrap_or(facts);
         let sample = Sample {
             server,
             sentinel,
             free_bytes: free.ok().and_then(Result::ok),
+            backups: backups.ok().flatten(),
             now: machine::now(),
         };
         page.text

@@ -30,8 +30,8 @@ mod promotion;
 mod room;
 mod sentinels;
 mod services;
-mod supervise;
-mod units;
+pub(crate) mod supervise;
+pub(crate) mod units;
 mod wake;
 
 use std::path::Path;
@@ -43,7 +43,7 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-pub use supervise::run;
+pub(crate) use wake::Waker;
 
 use crate::{
     clients::endpoint, context::WatchFile, limits::WATCH_PERIOD, position, stale_primary::Keeper,
@@ -56,7 +56,16 @@ use valkey::{
 use workload::{self, Backend as _, Layout, Service, ServiceStatus, Workload};
 
 use local_server::{LocalServer, News};
-use wake::{Pending, Schedule, Waker};
+use wake::{Pending, Schedule};
+
+/// Runs the watcher with the configuration in `file` until SIGTERM.
+///
+/// # Errors
+///
+/// When the watcher cannot be started at all.
+pub async fn run(file: &Path) -> anyhow::Result<()> {
+    supervise::run(Service::Watch, file, Box::pin(watch(file))).await
+}
 
 /// Runs the watcher until it is stopped.
 ///
@@ -64,11 +73,7 @@ use wake::{Pending, Schedule, Waker};
 ///
 /// When the watcher's configuration cannot be read. Later failures are retried.
 pub async fn watch(file: &Path) -> anyhow::Result<()> {
-    let bytes = workload::read(file)
-        .await?
-        .with_context(|| format!("{} does not exist", file.display()))?;
-    let file: WatchFile =
-        serde_json::from_slice(&bytes).context("cannot parse the watcher's configuration")?;
+    let file = WatchFile::read(file).await?;
     valkey::connect_from(&file.address);
     let layout = Layout::new(&file.storage, &file.run);
     let workload = Workload::new(file.workload, layout, &file.unit);

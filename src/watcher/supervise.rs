@@ -1,28 +1,34 @@
-//! Keeps the watcher running. A parent process does nothing but start it again when it exits.
+//! Keeps a service of the charm running. A parent process does nothing but start it again when it exits.
 
 use std::{path::Path, process::Stdio, time::Duration};
 
 use anyhow::Context as _;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     process::Command,
     signal::unix::{SignalKind, signal},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 use tracing::warn;
 
-use crate::limits::{WATCH_PERIOD, WATCH_RESTART_MAX};
+use crate::limits::{BACKUP_TIDY_LIMIT, WATCH_PERIOD, WATCH_RESTART_MAX};
+use workload::Service;
 
 /// Environment variable that is only set for the child. It contains the ID of the parent process.
 const CHILD: &str = "VALKEY_OPERATOR_WATCH_PARENT";
 
-/// Runs the watcher with the configuration in `file` until SIGTERM.
+/// Runs `work` in a child process, which is started as `service` with `file`, until SIGTERM.
 ///
 /// # Errors
 ///
-/// When the watcher cannot be started at all.
-pub async fn run(file: &Path) -> anyhow::Result<()> {
+/// When the child cannot be started at all.
+pub async fn run(
+    service: Service,
+    file: &Path,
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     if std::env::var_os(CHILD).is_some() {
-        return Box::pin(super::watch(file)).await;
+        return work.await;
     }
     let mut terminated = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut pause = WATCH_PERIOD;
@@ -31,7 +37,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
         let mut child =
             Command::new(std::env::current_exe().context("cannot find the charm's program")?)
                 .args([
-                    std::ffi::OsStr::new("watch"),
+                    std::ffi::OsStr::new(service.name()),
                     std::ffi::OsStr::new("--file"),
                     file.as_os_str(),
                 ])
@@ -39,14 +45,18 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
                 .stdin(Stdio::null())
                 .kill_on_drop(true)
                 .spawn()
-                .context("cannot start the watcher")?;
+                .context("cannot start the service")?;
         tokio::select! {
             _ = terminated.recv() => {
-                // The child has no state that it would have to save.
+                // The watcher has nothing to finish. The backup service aborts its upload.
+                let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+                if service == Service::Backup && pid.is_some_and(|it| kill_process(it, Signal::TERM).is_ok()) {
+                    let _ = timeout(BACKUP_TIDY_LIMIT, child.wait()).await;
+                }
                 let _ = child.kill().await;
                 return Ok(());
             }
-            status = child.wait() => warn!(status = ?status.ok(), "The watcher has exited; starting it again"),
+            status = child.wait() => warn!(%service, status = ?status.ok(), "The service has exited; starting it again"),
         }
         pause = if started_at.elapsed() > WATCH_RESTART_MAX {
             WATCH_PERIOD
@@ -61,7 +71,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns when the parent process is gone, because nothing would stop this process then.
-pub(super) async fn orphaned() {
+pub(crate) async fn orphaned() {
     let parent = std::env::var(CHILD)
         .ok()
         .and_then(|text| text.parse::<i32>().ok());

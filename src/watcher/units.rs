@@ -11,7 +11,7 @@ use workload::{Backend as _, Service, Stop, Workload, limits::SMALL_STOP_LIMIT};
 
 /// Trusts the hosts of all units, and encrypts connections to them if they use TLS. Without the file, only this unit's
 /// own host is trusted.
-pub(super) async fn trust(workload: &Workload, address: &str) {
+pub(crate) async fn trust(workload: &Workload, address: &str) {
     let file = workload.read(&workload.layout().units_file()).await;
     let mut units: BTreeMap<String, bool> = file
         .ok()

@@ -18,7 +18,7 @@ use workload::{Backend as _, Workload};
 pub(super) const DUE: &str = "a scheduled reconcile is due";
 
 /// Wakes the charm. Several requests at the same time cause one run.
-pub(super) struct Waker {
+pub(crate) struct Waker {
     unit: UnitName,
     command: String,
     exec: JujuExec,
@@ -26,7 +26,7 @@ pub(super) struct Waker {
 }
 
 impl Waker {
-    pub(super) fn new(file: &WatchFile) -> anyhow::Result<Self> {
+    pub(crate) fn new(file: &WatchFile) -> anyhow::Result<Self> {
         let dispatch = file.charm_dir.join("dispatch");
         let dispatch = dispatch
             .to_str()
@@ -45,13 +45,13 @@ impl Waker {
     }
 
     /// Requests a run of the charm.
-    pub(super) fn wake(&self, why: &str) {
+    pub(crate) fn wake(&self, why: &str) {
         info!(reason = why, "Waking the charm");
         self.wanted.notify_one();
     }
 
     /// Runs the charm after each request.
-    pub(super) async fn serve(&self) {
+    pub(crate) async fn serve(&self) {
         loop {
             self.wanted.notified().await;
             // Related changes come within moments, and one hook can handle all of them.

@@ -10,6 +10,7 @@
 
 mod actions;
 mod administration;
+mod backups;
 mod client_relation;
 mod connection_limit;
 mod damaged_files;

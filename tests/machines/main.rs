@@ -12,6 +12,7 @@
     reason = "tests panic on failure"
 )]
 
+mod backups;
 mod faults;
 mod harness_tests;
 mod install;

@@ -45,7 +45,7 @@ pub struct Machine {
     /// Whether its storage is full.
     pub full: bool,
     /// Its services, in the order of [`Service::ALL`].
-    services: [Unit; 3],
+    services: [Unit; Service::ALL.len()],
     /// Time until which a hook's permission to start the server is valid.
     pub permit_until: Millis,
     /// Time until which the watcher's calls are lost.

@@ -29,6 +29,7 @@ pub fn runs(world: &World, unit: u8, service: Service) -> bool {
         Service::Server => server == Runs::Running,
         Service::Sentinel => sentinel == Runs::Running,
         Service::Watch => machine.watches(),
+        Service::Backup => false,
     }
 }
 
@@ -102,6 +103,7 @@ async fn keep(ctx: Ctx, unit: u8, service: Service) {
                 ended(&ctx, unit, service).await;
                 false
             }
+            Service::Backup => panic!("no simulated application has a store"),
             Service::Watch => {
                 set_watching(&ctx, unit, true);
                 let ended = Box::pin(watcher::watch(&layout().watch_file())).await;
@@ -270,7 +272,7 @@ pub async fn stop(
         return Ok(Stopped::Before);
     };
     match service {
-        Service::Watch => return Ok(Stopped::Ended),
+        Service::Watch | Service::Backup => return Ok(Stopped::Ended),
         Service::Sentinel => {
             ctx.with(|world| world.cluster.stop_sentinel(&host));
             return Ok(Stopped::Ended);

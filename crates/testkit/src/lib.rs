@@ -42,6 +42,7 @@ pub mod rescue;
 pub mod rolling;
 pub mod slots;
 pub mod starts;
+pub mod stores;
 pub mod until;
 pub mod valkey_cluster;
 pub mod wire;

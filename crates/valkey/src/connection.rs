@@ -85,6 +85,21 @@ enum Link {
 }
 
 impl Link {
+    async fn over(stream: Bounded) -> RedisResult<Self> {
+        // The library's own time limits are off: every call below has one that names the command.
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(None);
+        let allowance = stream.allowance();
+        let (inner, reader) =
+            MultiplexedConnection::new_with_config(&unnamed(), stream, config).await?;
+        Ok(Self::Socket {
+            inner,
+            allowance,
+            _reader: Arc::new(Reader(tokio::spawn(reader))),
+        })
+    }
+
     /// Sends a command and returns its reply.
     async fn send(&self, cmd: &Cmd) -> RedisResult<Value> {
         match self {
@@ -306,29 +321,22 @@ impl Connection {
         if crate::simulation::is_on() {
             return Self::open_simulated(endpoint, login).await;
         }
-        // The library's own time limits are off: every call below has one that names the command.
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(None)
-            .set_response_timeout(None);
         // In a box of its own: everybody who asks a server would carry it along.
-        let (inner, reader, allowance) = Box::pin(connected(endpoint, login, |stream| {
-            let config = config.clone();
-            async move {
-                let allowance = stream.allowance();
-                let (inner, reader) =
-                    MultiplexedConnection::new_with_config(&unnamed(), stream, config).await?;
-                Ok((inner, Reader(tokio::spawn(reader)), allowance))
-            }
-        }))
-        .await?;
+        let link = Box::pin(connected(endpoint, login, Link::over)).await?;
         Ok(Self {
             endpoint: endpoint.clone(),
-            link: Link::Socket {
-                inner,
-                allowance,
-                _reader: Arc::new(reader),
-            },
+            link,
         })
+    }
+
+    /// Uses a socket that needs no login.
+    pub(super) async fn over(
+        socket: tokio::net::UnixStream,
+        endpoint: Endpoint,
+    ) -> Result<Self, ValkeyError> {
+        let link = Link::over(Bounded::new(socket)).await;
+        let link = link.map_err(|error| ValkeyError::sort(&endpoint, "AUTH", &error))?;
+        Ok(Self { endpoint, link })
     }
 
     /// Connects to a model, with the same checks and the same time limit.

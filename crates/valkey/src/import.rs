@@ -6,6 +6,8 @@
 //! before that, the data set does not change. [`MARK`] distinguishes the databases of an import from those of
 //! applications.
 
+mod restore;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,10 +16,16 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connection, Login, list_of, number_of, text_of};
 use crate::limits::{
-    IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX,
-    IMPORT_PATIENCE, IMPORT_RETRY, IMPORT_TELL_PERIOD, LEASE_KEY,
+    CLIENT_LIST_BYTES_MAX, IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT,
+    IMPORT_KEYS_MAX, IMPORT_PATIENCE, IMPORT_RETRY, IMPORT_TELL_PERIOD, LEASE_KEY,
 };
-use crate::{Endpoint, ServerClient, ValkeyError};
+use crate::rdb::RdbError;
+use crate::{Endpoint, InternalUser, ServerClient, ValkeyError};
+
+pub use restore::{PrivateClient, Restore};
+
+/// Name of the one connection that may write to marked databases.
+const WRITER: &str = "charm-import";
 
 /// Key that marks a database with an unfinished copy.
 pub const MARK: &str = "__valkey-operator__:import";
@@ -30,7 +38,16 @@ pub enum ImportError {
     Source(#[source] ValkeyError),
     /// A command to the application's primary failed.
     #[error("cannot write to the primary")]
-    Target(#[source] ValkeyError),
+    Target(#[from] ValkeyError),
+    /// A snapshot cannot be read.
+    #[error(transparent)]
+    Snapshot(#[from] RdbError),
+    /// Another connection is writing a copy.
+    #[error("another restore or import is running")]
+    Busy,
+    /// The copy may be incomplete.
+    #[error("{0} meanwhile")]
+    Disturbed(&'static str),
     /// The primary does not support the data format of the source server.
     #[error("the source server has a newer version, whose data format this version cannot read")]
     Newer,
@@ -59,6 +76,8 @@ pub struct DataFacts {
     pub bytes: u64,
     /// Memory limit in bytes; 0 if there is none.
     pub limit_bytes: u64,
+    /// Whether it has libraries of functions.
+    pub has_functions: bool,
     /// Whether cluster mode is enabled. The server then has only a part of the data.
     pub in_cluster: bool,
     /// Whether the data set is incomplete because the server is loading it or is a replica out of sync.
@@ -107,13 +126,28 @@ impl DataClient {
     ///
     /// Any [`ValkeyError`].
     pub async fn facts(&self) -> Result<DataFacts, ValkeyError> {
-        let text = self.connection.ask_text("INFO", &cmd("INFO")).await?;
-        let mut facts = facts_in(&text);
-        facts.write_calls = self.write_calls().await?;
+        let content = self.content().await?;
+        Ok(DataFacts {
+            write_calls: self.write_calls().await?,
+            ..content
+        })
+    }
+
+    async fn info(&self) -> Result<String, ValkeyError> {
+        let reply = self
+            .connection
+            .ask_within("INFO", &cmd("INFO"), IMPORT_CALL_LIMIT)
+            .await?;
+        text_of(&reply).ok_or_else(|| self.connection.misfit("INFO", "no text"))
+    }
+
+    /// As [`Self::facts`], without the calls of write commands.
+    async fn content(&self) -> Result<DataFacts, ValkeyError> {
+        let mut facts = facts_in(&self.info().await?);
         for database in facts.keys.clone().into_keys() {
             self.select(database).await?;
             let own = self.count("EXISTS", cmd("EXISTS").arg(LEASE_KEY)).await?;
-            if self.count("EXISTS", cmd("EXISTS").arg(MARK)).await? > 0 {
+            if database > 0 && self.count("EXISTS", cmd("EXISTS").arg(MARK)).await? > 0 {
                 facts.left_behind.insert(database);
                 facts.keys.remove(&database);
             } else if let Some(keys) = facts.keys.get_mut(&database) {
@@ -209,6 +243,7 @@ fn facts_in(text: &str) -> DataFacts {
         // This includes overhead such as key tables and expiry times.
         bytes: number("used_memory").unwrap_or(0),
         limit_bytes: number("maxmemory").unwrap_or(0),
+        has_functions: number("number_of_libraries") > Some(0),
         in_cluster: is("cluster_enabled", "1"),
         incomplete: is("loading", "1")
             || is("master_sync_in_progress", "1")
@@ -239,18 +274,16 @@ impl<'a> Import<'a> {
         source: &'a DataClient,
         target: &'a DataClient,
         from: &DataFacts,
-        to: &DataFacts,
         databases: u64,
     ) -> Result<Self, ImportError> {
-        for left in &to.left_behind {
-            target.clear(*left).await.map_err(ImportError::Target)?;
-        }
-        let places = places(from, to, databases)?;
+        target.claim().await?;
+        target.clear_remains().await?;
+        let places = places(from, &target.in_use().await?, databases)?;
         for (_, place) in &places {
-            target.select(*place).await.map_err(ImportError::Target)?;
+            target.select(*place).await?;
             let mark = cmd("SET").arg(MARK).arg("copying").to_owned();
             let marked = target.connection.ask("SET", &mark).await;
-            marked.map_err(ImportError::Target)?;
+            marked?;
         }
         Ok(Self {
             source,
@@ -278,10 +311,7 @@ impl<'a> Import<'a> {
                 .select(*from)
                 .await
                 .map_err(ImportError::Source)?;
-            self.target
-                .select(*place)
-                .await
-                .map_err(ImportError::Target)?;
+            self.target.select(*place).await?;
             let mut cursor = "0".to_owned();
             // The first few keys show how large the values are.
             let mut count = 10;
@@ -354,33 +384,8 @@ impl<'a> Import<'a> {
             some += 1;
             bytes += u64::try_from(dump.len()).unwrap_or(0);
         }
-        self.write(&write).await?;
+        self.target.write(&write).await?;
         Ok((some, bytes))
-    }
-
-    /// Writes to the primary. Retries while the primary refuses writes, so each write may run twice.
-    async fn write(&self, write: &Pipeline) -> Result<(), ImportError> {
-        let begun = Instant::now();
-        loop {
-            let written = self
-                .target
-                .connection
-                .ask_all("RESTORE", write, IMPORT_CALL_LIMIT);
-            match written.await {
-                Ok(_) => return Ok(()),
-                Err(ValkeyError::NoReplicas { .. }) if begun.elapsed() < IMPORT_PATIENCE => {
-                    sleep(IMPORT_RETRY).await;
-                }
-                Err(error)
-                    if error
-                        .refusal()
-                        .is_some_and(|text| text.contains("payload version")) =>
-                {
-                    return Err(ImportError::Newer);
-                }
-                Err(error) => return Err(ImportError::Target(error)),
-            }
-        }
     }
 
     /// Swaps the copy and the application's data set atomically.
@@ -398,7 +403,7 @@ impl<'a> Import<'a> {
             all.cmd("SWAPDB").arg(*database).arg(*place);
         }
         all.cmd("EXEC");
-        self.write(&all).await
+        self.target.write(&all).await.map(drop)
     }
 
     /// Copies the functions of the source server, which do not belong to a database.
@@ -426,7 +431,7 @@ impl<'a> Import<'a> {
             .arg("RESTORE")
             .arg(functions)
             .arg("REPLACE");
-        self.write(&restore).await
+        self.target.write(&restore).await.map(drop)
     }
 
     /// Returns pairs of a database number and the database that now holds its replaced data.
@@ -435,7 +440,7 @@ impl<'a> Import<'a> {
     ///
     /// [`ImportError::Target`].
     pub async fn replaced(&self) -> Result<Vec<(u64, u64)>, ImportError> {
-        let now = self.target.facts().await.map_err(ImportError::Target)?;
+        let now = self.target.facts().await?;
         let has_some = |(_, place): &&(u64, u64)| now.keys.contains_key(place);
         Ok(self.places.iter().filter(has_some).copied().collect())
     }
@@ -447,13 +452,10 @@ impl<'a> Import<'a> {
     /// [`ImportError::Target`]; the replaced data may still be there.
     pub async fn forget_replaced(&self) -> Result<(), ImportError> {
         for (_, place) in &self.places {
-            self.target
-                .select(*place)
-                .await
-                .map_err(ImportError::Target)?;
+            self.target.select(*place).await?;
             let flush = cmd("FLUSHDB").arg("ASYNC").to_owned();
             let flushed = self.target.connection.ask("FLUSHDB", &flush).await;
-            flushed.map_err(ImportError::Target)?;
+            flushed?;
         }
         Ok(())
     }
@@ -465,16 +467,118 @@ impl<'a> Import<'a> {
     /// [`ImportError::Target`]; the next import tries again.
     pub async fn clear(&self) -> Result<(), ImportError> {
         for (_, place) in &self.places {
-            self.target
-                .clear(*place)
-                .await
-                .map_err(ImportError::Target)?;
+            self.target.clear(*place).await?;
         }
         Ok(())
     }
 }
 
 impl DataClient {
+    /// Writes to the primary. Retries while the primary refuses writes, so a write outside of a transaction may run
+    /// twice.
+    async fn write(&self, write: &Pipeline) -> Result<Vec<Value>, ImportError> {
+        let begun = Instant::now();
+        loop {
+            let written = self.connection.ask_all("RESTORE", write, IMPORT_CALL_LIMIT);
+            match written.await {
+                Ok(replies) => return Ok(replies),
+                Err(error) if is_fenced(&error) && begun.elapsed() < IMPORT_PATIENCE => {
+                    sleep(IMPORT_RETRY).await;
+                }
+                Err(error)
+                    if error
+                        .refusal()
+                        .is_some_and(|text| text.contains("payload version")) =>
+                {
+                    return Err(ImportError::Newer);
+                }
+                Err(error) => return Err(ImportError::Target(error)),
+            }
+        }
+    }
+
+    /// Excludes other imports and restores for as long as this connection exists. Unlike a lease, that cannot end while
+    /// its holder still writes.
+    async fn claim(&self) -> Result<(), ImportError> {
+        let name = async |name| {
+            self.connection
+                .ask("CLIENT SETNAME", cmd("CLIENT").arg("SETNAME").arg(name))
+                .await
+        };
+        name(WRITER).await?;
+        let writer = format!(" name={WRITER} ");
+        if self
+            .clients(true)
+            .await?
+            .iter()
+            .filter(|line| line.contains(&writer))
+            .count()
+            > 1
+        {
+            name("").await?;
+            return Err(ImportError::Busy);
+        }
+        // A large value would exceed the memory that clients may use.
+        self.connection
+            .ask("CLIENT NO-EVICT", cmd("CLIENT").arg("NO-EVICT").arg("on"))
+            .await?;
+        Ok(())
+    }
+
+    /// Lists the connections of the charm, or all others.
+    async fn clients(&self, of_charm: bool) -> Result<Vec<String>, ValkeyError> {
+        self.connection.expect_long_answer(CLIENT_LIST_BYTES_MAX);
+        let all = self
+            .connection
+            .ask_text("CLIENT LIST", cmd("CLIENT").arg("LIST"))
+            .await?;
+        let user = format!(" user={} ", InternalUser::CharmedOperator.name());
+        Ok(all
+            .lines()
+            .filter(|line| line.contains(&user) == of_charm)
+            .map(str::to_owned)
+            .collect())
+    }
+
+    /// Returns the facts in which a database also counts as used if a client has selected it: a queue is often empty.
+    /// Database 0 always counts.
+    async fn in_use(&self) -> Result<DataFacts, ValkeyError> {
+        let mut facts = self.content().await?;
+        let selected = |line: String| {
+            line.split(' ')
+                .find_map(|it| it.strip_prefix("db="))?
+                .parse()
+                .ok()
+        };
+        for database in self
+            .clients(false)
+            .await?
+            .into_iter()
+            .filter_map(selected)
+            .chain([0])
+        {
+            facts.keys.entry(database).or_default();
+        }
+        Ok(facts)
+    }
+
+    /// Deletes the copy of an import or restore that was interrupted.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Busy`] if another connection is still writing it, [`ImportError::Target`] if a command fails.
+    pub async fn clear_remains(&self) -> Result<(), ImportError> {
+        let remains = self.content().await?.left_behind;
+        if !remains.is_empty() {
+            self.claim().await?;
+        }
+        for database in remains {
+            tracing::info!(database, "Deleting an unfinished copy");
+            self.clear(database).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes all keys of a database if it is marked as belonging to an import.
     async fn clear(&self, database: u64) -> Result<(), ValkeyError> {
         self.select(database).await?;
@@ -484,6 +588,22 @@ impl DataClient {
         }
         Ok(())
     }
+}
+
+/// Returns how much memory a server may use with a copy, given its `maxmemory` and the memory of its machine.
+#[must_use]
+pub fn memory_limit(max_memory_bytes: u64, machine_bytes: Option<u64>) -> Option<u64> {
+    match max_memory_bytes {
+        // Leave the rest to the system, and to snapshots, which need memory while clients write.
+        0 => machine_bytes.map(|all| all / 4 * 3),
+        limit => Some(limit),
+    }
+}
+
+/// Returns whether the write fence refused a command, or the end of a transaction.
+fn is_fenced(error: &ValkeyError) -> bool {
+    let aborted = |text: &str| text.starts_with("EXECABORT") && text.contains("NOREPLICAS");
+    matches!(error, ValkeyError::NoReplicas { .. }) || error.refusal().is_some_and(aborted)
 }
 
 /// Selects an unused database for each database that either server uses, starting with the highest number.

@@ -4,6 +4,7 @@
 //! This crate does not depend on Juju, on how processes run, or on the planner.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+pub mod aof;
 pub mod configuration;
 mod connection;
 pub mod credentials;
@@ -22,6 +23,7 @@ pub mod names;
 #[cfg(test)]
 mod properties;
 pub mod random;
+pub mod rdb;
 pub mod room;
 pub mod sentinel;
 pub mod sentinel_view;
@@ -29,6 +31,7 @@ pub mod server;
 pub mod server_info;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+pub mod snapshot;
 mod stream;
 pub mod switchover;
 pub mod trusted;

@@ -343,6 +343,33 @@ pub const IMPORT_RETRY: Duration = Duration::from_millis(200);
 /// Interval between two progress reports of an import.
 pub const IMPORT_TELL_PERIOD: Duration = Duration::from_secs(5);
 
+/// Size at which a transaction of a restore is sent. Compressed values are many times larger in the server.
+pub const RESTORE_BATCH_BYTES: usize = 256 * 1024;
+
+/// How long a restore waits for the replicas after each transaction. It leaves those behind that lag more.
+pub const RESTORE_REPLICA_WAIT: Duration = Duration::from_secs(2);
+
+/// Number of elements in a piece of a large value: about ten milliseconds of a server's time.
+pub const RDB_PIECE_ELEMENTS: u32 = 5000;
+
+/// Largest value that cannot be cut into pieces. A server accepts arguments of up to 512 MiB.
+pub const RDB_VALUE_BYTES_MAX: u64 = 511 * 1024 * 1024;
+
+/// Longest name of a key in a snapshot. Names are held in memory, also during a backup.
+pub const RDB_KEY_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// Highest value of option `databases`. Each one costs memory even if it is empty.
+pub const DATABASES_MAX: u16 = 10_000;
+
+/// Number of databases that a snapshot may have, since keys are counted for each.
+pub const RDB_DATABASES_MAX: u64 = 65_536;
+
+/// How much of a snapshot is read from a server at a time.
+pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
+
+/// How long a server may take to write a snapshot to its disk, and so to begin the next one: 150 GB at 50 MB/s.
+pub const SNAPSHOT_START_LIMIT: Duration = Duration::from_secs(3000);
+
 // --- Membership lease -------------------------------------------------------------------------
 
 /// Highest time to live with which the lease is valid. A client that may write any key may have set a higher one.

@@ -106,6 +106,18 @@ impl ServerClient {
             .ok_or_else(|| self.connection.misfit("INFO", "the reply has no role"))
     }
 
+    /// Starts a rewrite of the append-only file.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`], also if one is running.
+    pub async fn rewrite_log(&self) -> Result<(), ValkeyError> {
+        self.connection
+            .ask("BGREWRITEAOF", &cmd("BGREWRITEAOF"))
+            .await
+            .map(drop)
+    }
+
     /// Reads the role of the server.
     ///
     /// # Errors

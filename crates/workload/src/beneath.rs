@@ -20,7 +20,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Component, Path};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags};
@@ -210,6 +210,17 @@ fn create_in(directory: BorrowedFd<'_>, name: &OsStr) -> Result<File, Errno> {
 pub(super) fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
     let (place, name) = Place::parent_of(path)?;
     place.inspect(&name)?.metadata()
+}
+
+/// Opens the name of a socket that belongs to its directory's owner. The descriptor can only be inspected.
+pub(super) fn socket(path: impl AsRef<Path>) -> io::Result<File> {
+    let (place, name) = Place::parent_of(path)?;
+    let socket = place.inspect(&name)?;
+    let found = socket.metadata()?;
+    if !found.file_type().is_socket() {
+        return Err(unfit("it is not a socket"));
+    }
+    place.check_owner(&found).map(|()| socket)
 }
 
 /// Returns the metadata of a directory, which may be given by a link.

@@ -240,6 +240,18 @@ impl Layout {
         self.run.join("users.led")
     }
 
+    /// Returns the directory of the throw-away server.
+    #[must_use]
+    pub fn scratch(&self) -> PathBuf {
+        self.storage.join("scratch")
+    }
+
+    /// Returns a file through which hooks and actions talk to the backup service.
+    #[must_use]
+    pub fn backup_file(&self, name: &str) -> PathBuf {
+        self.run.join(format!("backup-{name}.json"))
+    }
+
     /// Returns the directory of the logs.
     #[must_use]
     pub fn logs(&self) -> PathBuf {

@@ -6,6 +6,7 @@
 
 mod beneath;
 mod data;
+mod data_file;
 mod error;
 mod files;
 pub mod install;
@@ -21,6 +22,7 @@ mod pid_file;
 mod pinned;
 mod preserved;
 mod process;
+mod scratch;
 mod server;
 #[cfg(feature = "simulation")]
 pub mod simulation;
@@ -39,12 +41,14 @@ use serde::{Deserialize, Serialize};
 use files::blocking;
 
 pub use data::{DataPresence, FileFact, last_log};
+pub use data_file::DataFile;
 pub use error::{DataDirError, WorkloadError};
 pub use layout::Layout;
 pub use pebble::PebbleWorkload;
 pub use pinned::Pin;
 pub use preserved::{Keep, PreservedSet};
 pub use process::ProcessWorkload;
+pub use scratch::Scratch;
 pub use server::{Build, SERVER_VARIABLE, ServerBinary};
 pub use systemd::SystemdWorkload;
 
@@ -84,11 +88,19 @@ pub enum Service {
     Sentinel,
     /// The charm's watcher.
     Watch,
+    /// The charm's process for backups, which runs only while there is a store.
+    Backup,
 }
 
 impl Service {
     /// All services, in the order in which they start.
-    pub const ALL: [Self; 3] = [Self::Server, Self::Sentinel, Self::Watch];
+    pub const ALL: [Self; 4] = [Self::Server, Self::Sentinel, Self::Watch, Self::Backup];
+
+    /// Returns whether the service runs the charm's own program, as the charm's user and in its container.
+    #[must_use]
+    pub const fn is_charm(self) -> bool {
+        matches!(self, Self::Watch | Self::Backup)
+    }
 
     /// Returns the name, as used in log and pid files.
     #[must_use]
@@ -97,6 +109,7 @@ impl Service {
             Self::Server => "server",
             Self::Sentinel => "sentinel",
             Self::Watch => "watch",
+            Self::Backup => "backup",
         }
     }
 }

@@ -214,3 +214,6 @@ pub const SERVER_STOP_LIMIT: Duration = Duration::from_secs(300);
 
 /// Longest time Sentinel or the watcher may take to stop. They have nothing to save.
 pub const SMALL_STOP_LIMIT: Duration = Duration::from_secs(5);
+
+/// Longest life of a throw-away server: enough for a terabyte from a slow store.
+pub const SCRATCH_LIMIT: Duration = Duration::from_secs(24 * 3600);

@@ -126,7 +126,7 @@ impl Options {
                 .and_then(|n| u16::try_from(n).ok())
                 .unwrap_or(defaults.io_threads),
             databases: read
-                .number("databases", 1..=10_000)?
+                .number("databases", 1..=crate::limits::DATABASES_MAX.into())?
                 .and_then(|n| u32::try_from(n).ok())
                 .unwrap_or(defaults.databases),
             backlog_bytes: read

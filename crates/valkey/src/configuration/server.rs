@@ -282,6 +282,8 @@ impl ServerSettings {
         vec![
             ("appendonly", if aof { "yes" } else { "no" }.to_owned()),
             ("save", save.to_owned()),
+            // For restores to a point in time. It costs 16 bytes a second.
+            (crate::aof::TIMESTAMPS, "yes".to_owned()),
             (
                 "maxmemory",
                 options

@@ -13,6 +13,7 @@ mod hostile;
 mod membership;
 mod names;
 mod room;
+mod snapshots;
 mod stopping;
 mod switchover;
 mod switchover_trouble;

@@ -252,7 +252,7 @@ impl Backend for PebbleWorkload {
     }
 
     async fn start(&self, service: Service, launch: &Launch) -> Result<Running, WorkloadError> {
-        if service == Service::Watch {
+        if service.is_charm() {
             return self.plain.start(service, launch).await;
         }
         if let ServiceStatus::Running(running) = self.status(service).await? {
@@ -289,7 +289,7 @@ impl Backend for PebbleWorkload {
     }
 
     async fn status(&self, service: Service) -> Result<ServiceStatus, WorkloadError> {
-        if service == Service::Watch {
+        if service.is_charm() {
             return self.plain.status(service).await;
         }
         let found = match self.client.services(&[service.name()]).await {
@@ -309,7 +309,7 @@ impl Backend for PebbleWorkload {
     }
 
     async fn stop(&self, service: Service, how: Stop) -> Result<Stopped, WorkloadError> {
-        if service == Service::Watch {
+        if service.is_charm() {
             return self.plain.stop(service, how).await;
         }
         if service == Service::Server {
@@ -346,7 +346,7 @@ impl Backend for PebbleWorkload {
     }
 
     async fn signal(&self, service: Service, signal: Signal) -> Result<(), WorkloadError> {
-        if service == Service::Watch {
+        if service.is_charm() {
             return self.plain.signal(service, signal).await;
         }
         let not_running = WorkloadError::NotRunning { service };
@@ -370,7 +370,7 @@ impl Backend for PebbleWorkload {
     }
 
     async fn exited(&self, service: Service) -> Result<(), WorkloadError> {
-        if service == Service::Watch {
+        if service.is_charm() {
             return self.plain.exited(service).await;
         }
         while self.status(service).await?.is_running() {

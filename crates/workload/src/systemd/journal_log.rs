@@ -58,8 +58,8 @@ pub(super) async fn since_last(names: &Names) -> Result<Vec<Said>, WorkloadError
         std::fs::create_dir_all(place)
             .map_err(WorkloadError::file("create the directory", place))?;
     }
-    let [server, watch] =
-        [Service::Server, Service::Watch].map(|it| format!("--unit={}", names.service(it)));
+    let [server, watch, backup] = [Service::Server, Service::Watch, Service::Backup]
+        .map(|it| format!("--unit={}", names.service(it)));
     let read_on = format!("--cursor-file={}", cursor.display());
     let lines = format!("--lines={JOURNAL_LINES_TOLD}");
     let arguments = [
@@ -71,6 +71,7 @@ pub(super) async fn since_last(names: &Names) -> Result<Vec<Said>, WorkloadError
         "--quiet",
         &server,
         &watch,
+        &backup,
         PROGRAM,
     ];
     match journalctl(&arguments).await {

@@ -142,7 +142,7 @@ impl SystemdWorkload {
     /// Returns the text of a service's unit file.
     async fn render(&self, service: Service, launch: &Launch) -> Result<String, WorkloadError> {
         let mut launch = launch.clone();
-        if service == Service::Watch
+        if service.is_charm()
             && let Ok(path) = std::env::var("PATH")
         {
             // The watcher needs it to find Juju's tools.
@@ -151,7 +151,9 @@ impl SystemdWorkload {
         let build = self.server().await.ok().and_then(|binary| binary.build);
         let readiness = match service {
             Service::Server if build.is_some_and(|build| build.notifies) => Readiness::Notify,
-            Service::Server | Service::Sentinel | Service::Watch => Readiness::Exec,
+            Service::Server | Service::Sentinel | Service::Watch | Service::Backup => {
+                Readiness::Exec
+            }
         };
         let unit = UnitFile {
             names: &self.names,

@@ -80,7 +80,7 @@ fn unit(service: Service, storage: &str, agent: &str) -> String {
             "/usr/bin/valkey-server",
             [layout.sentinel_config(), "--sentinel".into()],
         ),
-        Service::Watch => {
+        Service::Watch | Service::Backup => {
             let mut watch = Launch::new(&operator, ["watch", "--file", "/x y/100%/$HOME"]);
             let path = ("PATH".to_owned(), "/usr/bin:/opt/\"odd\"".to_owned());
             watch.environment.push(path);
@@ -96,7 +96,7 @@ fn unit(service: Service, storage: &str, agent: &str) -> String {
         graceful_shutdown: (service == Service::Server).then_some(&graceful_shutdown),
         readiness: match service {
             Service::Server => Readiness::Notify,
-            Service::Sentinel | Service::Watch => Readiness::Exec,
+            Service::Sentinel | Service::Watch | Service::Backup => Readiness::Exec,
         },
     }
     .render()
@@ -200,6 +200,7 @@ fn systemd_accepts_the_unit_files_and_rates_the_sandboxes_well() {
         (Service::Sentinel, "20"),
         // Root, but almost without capabilities.
         (Service::Watch, "30"),
+        (Service::Backup, "40"),
     ] {
         let path = place.path().join(names.service(service));
         let path = path.to_str().unwrap();

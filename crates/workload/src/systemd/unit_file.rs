@@ -62,6 +62,7 @@ impl UnitFile<'_> {
             Service::Server => "Valkey server",
             Service::Sentinel => "Valkey Sentinel",
             Service::Watch => "Watcher of the Valkey charm",
+            Service::Backup => "Backups of the Valkey charm",
         };
         text.line(format_args!(
             "# Written by the charm of unit {unit}, and written again when it differs."
@@ -92,7 +93,7 @@ impl UnitFile<'_> {
             Readiness::Notify => "Type=notify",
             Readiness::Exec => "Type=exec",
         });
-        if self.service != Service::Watch {
+        if !self.service.is_charm() {
             text.line(format_args!("User={}", self.names.user()));
             text.line(format_args!("Group={}", self.names.user()));
         }
@@ -165,6 +166,15 @@ impl UnitFile<'_> {
                 // A child process of the watcher sends the notification.
                 text.line("NotifyAccess=all");
             }
+            Service::Backup => {
+                text.line(format_args!(
+                    "TimeoutStopSec={}",
+                    SMALL_STOP_LIMIT.as_secs()
+                ));
+                text.line("Restart=always");
+                // The service reports it if the kernel kills its throw-away server.
+                text.line("OOMPolicy=continue");
+            }
         }
         text.line(format_args!(
             "RestartSec={}",
@@ -189,6 +199,8 @@ impl UnitFile<'_> {
                 text.line(format_args!("MemoryMax={SENTINEL_MEMORY_MAX_BYTES}"));
             }
             Service::Watch => text.line(format_args!("MemoryMax={WATCH_MEMORY_MAX_BYTES}")),
+            // No limit for memory: a restore to a point in time loads a whole data set.
+            Service::Backup => text.line("CPUWeight=20"),
         }
     }
 
@@ -198,6 +210,10 @@ impl UnitFile<'_> {
             Service::Server | Service::Sentinel => "CapabilityBoundingSet=",
             // The watcher links files of the server's user, and kills a server that does not respond.
             Service::Watch => "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_FOWNER CAP_KILL",
+            // It reads the server's files, and starts a throw-away server as the server's user.
+            Service::Backup => {
+                "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_CHOWN CAP_SETUID CAP_SETGID"
+            }
         });
         text.line("AmbientCapabilities=");
         text.line("ProtectSystem=strict");
@@ -240,7 +256,10 @@ impl UnitFile<'_> {
         ] {
             text.line(line);
         }
-        if self.service != Service::Watch {
+        if self.service == Service::Backup {
+            text.line("SystemCallFilter=@chown @setuid");
+        }
+        if !self.service.is_charm() {
             // The watcher looks for the processes of the other services.
             text.line("ProtectProc=invisible");
         }
@@ -251,7 +270,7 @@ impl UnitFile<'_> {
         match self.service {
             Service::Server => self.layout.data(),
             Service::Sentinel => self.layout.sentinel(),
-            Service::Watch => self.layout.run().to_owned(),
+            Service::Watch | Service::Backup => self.layout.run().to_owned(),
         }
     }
 
@@ -262,7 +281,7 @@ impl UnitFile<'_> {
             Service::Server => vec![self.layout.data(), self.layout.config()],
             Service::Sentinel => vec![self.layout.sentinel()],
             // The watcher records the replication position next to the data.
-            Service::Watch => vec![
+            Service::Watch | Service::Backup => vec![
                 self.layout.run().to_owned(),
                 self.layout.storage().to_owned(),
             ],
@@ -275,7 +294,7 @@ impl UnitFile<'_> {
             self.layout.storage().to_owned(),
             self.launch.program.clone(),
         ];
-        if self.service == Service::Watch {
+        if self.service.is_charm() {
             paths.push(self.layout.run().to_owned());
             for (name, value) in &self.launch.environment {
                 if name == "PATH" {

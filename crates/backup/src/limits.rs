@@ -1,0 +1,36 @@
+//! Sizes and time limits, each with its reason.
+
+use std::time::Duration;
+
+/// Size of the parts in which data is sent and fetched. S3 wants at least 5 MiB; two parts are in memory at a time.
+pub const PART_BYTES: usize = 8 * 1024 * 1024;
+
+/// Number of parts that a snapshot of the expected size may have: half of what S3 allows, in case it turns out larger.
+pub const PARTS_PLANNED: u64 = 5000;
+
+/// Largest description of a backup or log. It has about 20 bytes for each database with keys.
+pub const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Time to connect to a store, which may be on another continent.
+pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+
+/// Time for one request: a part at 70 kB/s, or the assembly of a large upload.
+pub const REQUEST_LIMIT: Duration = Duration::from_secs(120);
+
+/// How long a failed request is repeated. A server ends its snapshot if nobody reads it for 30 s.
+pub const RETRY_LIMIT: Duration = Duration::from_secs(15);
+
+/// How often a failed request is repeated.
+pub const RETRIES: usize = 6;
+
+/// Time to list a folder with all its pages. A hundred thousand objects take S3 about half a minute.
+pub const LIST_LIMIT: Duration = Duration::from_secs(120);
+
+/// Number of small requests at a time, to hide the distance to the store.
+pub const REQUESTS_AT_ONCE: usize = 16;
+
+/// After this time without progress, an upload counts as abandoned. It may first wait for another snapshot of its server.
+pub const UPLOAD_ABANDONED: Duration = Duration::from_secs(3600);
+
+/// A backup is late when the next one is due as well, or after this time.
+pub const LATE_AFTER_MAX: Duration = Duration::from_secs(3600);

@@ -1,0 +1,5 @@
+options:
+  fields:
+    type: string
+    default: "{}"
+    description: What related applications get, as JSON.
