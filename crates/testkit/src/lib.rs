@@ -24,6 +24,7 @@ pub mod drills;
 pub mod failing_starts;
 pub mod files;
 pub mod hooks;
+pub mod load;
 pub mod logins;
 pub mod meanwhile;
 pub mod model;

@@ -129,11 +129,19 @@ impl<S: Read + Write> Wire<S> {
 
     /// Sends a command without waiting for its reply.
     pub fn send(&mut self, command: &[&str]) -> io::Result<()> {
-        let mut bytes = format!("*{}\r\n", command.len());
-        for argument in command {
-            let _ = write!(bytes, "${}\r\n{argument}\r\n", argument.len());
-        }
+        let mut bytes = String::new();
+        encode(command, &mut bytes);
         self.stream.get_mut().write_all(bytes.as_bytes())
+    }
+
+    /// Sends several commands at once and reads all replies.
+    pub fn call_all(&mut self, commands: &[Vec<&str>]) -> io::Result<Vec<Reply>> {
+        let mut bytes = String::new();
+        for command in commands {
+            encode(command, &mut bytes);
+        }
+        self.stream.get_mut().write_all(bytes.as_bytes())?;
+        commands.iter().map(|_| self.receive()).collect()
     }
 
     /// Reads the next reply.
@@ -166,6 +174,13 @@ impl<S: Read + Write> Wire<S> {
             },
             _ => Err(io::Error::other(format!("invalid reply: {line}"))),
         }
+    }
+}
+
+fn encode(command: &[&str], bytes: &mut String) {
+    let _ = write!(bytes, "*{}\r\n", command.len());
+    for argument in command {
+        let _ = write!(bytes, "${}\r\n{argument}\r\n", argument.len());
     }
 }
 

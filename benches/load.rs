@@ -1,0 +1,204 @@
+//! Measures an application whose primary is saturated, and prints the rows of `docs/benchmarks.md`.
+//!
+//! ```console
+//! $ cargo bench --bench load -- [PART]… [mib=100] [rounds=5] [seconds=30] [units=3,5]
+//! ```
+//!
+//! | part | what it measures |
+//! |---|---|
+//! | `steady` | false alarms in `seconds` with small and again with large values, while snapshots and rewrites run |
+//! | `switchover` | `rounds` switchovers with small and again with large values |
+//! | `machine` | `rounds` losses of the primary's unit, and the time until it is a full member again |
+//! | `growth` | adding units up to each number in `units`, and one switchover and one lost unit there |
+//!
+//! Without a part, all run. `mib` is the size of the values on each unit.
+
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a measurement panics on failure"
+)]
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use testkit::{
+    load::{Load, Shape, fill},
+    model::{Model, Unit},
+    oracles,
+};
+
+const PARTS: [&str; 4] = ["steady", "switchover", "machine", "growth"];
+/// How long a load runs before each switchover or failure.
+const WARM_UP: Duration = Duration::from_secs(3);
+/// Time limit for copying gigabytes to several units.
+const SETTLE: Duration = Duration::from_secs(3600);
+
+struct Bench {
+    model: Model,
+    mib: usize,
+    units: usize,
+}
+
+fn main() {
+    let (mut mib, mut rounds, mut seconds, mut sizes) = (100, 5, 30, vec![3, 5]);
+    let mut parts = Vec::new();
+    let number = |text: &str| text.parse::<usize>().expect("a parameter is a number");
+    // Cargo adds flags of its own.
+    for argument in std::env::args().skip(1).filter(|it| !it.starts_with('-')) {
+        match argument.split_once('=') {
+            Some(("mib", value)) => mib = number(value),
+            Some(("rounds", value)) => rounds = number(value).max(1),
+            Some(("seconds", value)) => seconds = number(value).max(1),
+            Some(("units", values)) => sizes = values.split(',').map(number).collect(),
+            None if PARTS.contains(&argument.as_str()) => parts.push(argument),
+            _ => panic!("unknown argument {argument}; see benches/load.rs"),
+        }
+    }
+    let runs = |part| parts.is_empty() || parts.iter().any(|it| it == part);
+    let model = Model::alone();
+    model.deploy(3, &[]);
+    let mut bench = Bench {
+        model,
+        mib,
+        units: 3,
+    };
+    fill(&bench.model, bench.primary().address, 2, mib);
+    println!("| what, with {mib} MiB | measured |\n|---|---|");
+    for (values, shape) in [("small", Shape::small(mib)), ("large", Shape::large())] {
+        if runs("steady") {
+            bench.steady(values, shape.clone(), seconds);
+        }
+        if runs("switchover") {
+            bench.switch_over(values, shape, rounds);
+        }
+    }
+    if runs("machine") {
+        bench.lose_machines(rounds);
+    }
+    if runs("growth") {
+        for units in sizes {
+            bench.grow(units);
+            bench.switch_over("small", Shape::small(mib), 1);
+            bench.lose_machines(1);
+        }
+    }
+}
+
+impl Bench {
+    /// Waits until all units agree, and returns the primary.
+    fn primary(&self) -> Unit {
+        self.model.settled(self.units, SETTLE).primary
+    }
+
+    fn row(&self, what: &str, measured: &str) {
+        println!("| {} units: {what} | {measured} |", self.units);
+    }
+
+    fn epoch(&self) -> u64 {
+        let sentinel = self.model.sentinel(self.primary().address);
+        let view = sentinel.and_then(|mut it| it.call(&["SENTINEL", "MASTER", "primary"]));
+        let epoch = view.expect("Sentinel answers").field("config-epoch");
+        epoch.and_then(|it| it.parse().ok()).expect("an epoch")
+    }
+
+    fn steady(&self, values: &str, shape: Shape, seconds: usize) {
+        let (primary, epoch) = (self.primary(), self.epoch());
+        let load = Load::start(&self.model, primary.address, shape);
+        let begun = Instant::now();
+        let elapsed = || usize::try_from(begun.elapsed().as_secs()).unwrap_or(usize::MAX);
+        let commands = ["BGSAVE", "BGREWRITEAOF"].into_iter().cycle();
+        for command in commands.take_while(|_| elapsed() < seconds) {
+            // The server refuses while the last one runs.
+            let _ = self
+                .model
+                .server(primary.address)
+                .and_then(|mut it| it.call(&[command]));
+            thread::sleep(Duration::from_secs(1));
+        }
+        let period = load.period(&self.model);
+        let rate = period.writes / elapsed();
+        let (lost, all) = load.lost();
+        self.row(
+            &format!("{seconds} s of {values} values, with snapshots and rewrites"),
+            &format!(
+                "{rate} writes/s, longest gap {} ms, {} elections, {} batches refused, {lost} of {all} lost",
+                period.gap.as_millis(),
+                self.epoch() - epoch,
+                period.refused,
+            ),
+        );
+    }
+
+    fn switch_over(&self, values: &str, shape: Shape, rounds: usize) {
+        let load = Load::start(&self.model, self.primary().address, shape);
+        let (mut gaps, mut refused) = (Vec::new(), 0);
+        for _ in 0..rounds {
+            thread::sleep(WARM_UP);
+            load.period(&self.model);
+            let ended = self.model.run("valkey/leader", "switchover", &[]);
+            if !ended.completed() {
+                eprintln!("{}", ended.message);
+                refused += 1;
+            }
+            gaps.push(load.period(&self.model).gap);
+        }
+        let (lost, all) = load.lost();
+        self.row(
+            &format!("write gap of {rounds} switchovers, {values} values"),
+            &format!("{}, {refused} refused, {lost} of {all} lost", spread(gaps)),
+        );
+    }
+
+    fn lose_machines(&self, rounds: usize) {
+        let (mut gaps, mut returns, mut lost, mut all) = (Vec::new(), Vec::new(), 0, 0);
+        for _ in 0..rounds {
+            let old = self.primary();
+            let load = Load::start(&self.model, old.address, Shape::small(self.mib));
+            thread::sleep(WARM_UP);
+            load.period(&self.model);
+            self.model.handle(&["kill", &old.name]);
+            self.model.wait_until("a unit is promoted", SETTLE, || {
+                oracles::primaries(&self.model)
+                    .pop()
+                    .ok_or_else(String::new)
+            });
+            gaps.push(load.period(&self.model).gap);
+            let counted = load.lost();
+            (lost, all) = (lost + counted.0, all + counted.1);
+            let begun = Instant::now();
+            self.model.handle(&["reboot", &old.name]);
+            self.primary();
+            returns.push(begun.elapsed());
+        }
+        self.row(
+            &format!("write gap of {rounds} losses of the primary's unit"),
+            &format!("{}, {lost} of {all} lost", spread(gaps)),
+        );
+        self.row("its return until all agree, without load", &spread(returns));
+    }
+
+    fn grow(&mut self, units: usize) {
+        let mut times = Vec::new();
+        while self.units < units {
+            let begun = Instant::now();
+            self.model.add_units(1);
+            self.units += 1;
+            self.primary();
+            times.push(begun.elapsed());
+        }
+        if !times.is_empty() {
+            self.row("adding a unit, without load", &spread(times));
+        }
+    }
+}
+
+/// Returns minimum, median and maximum.
+fn spread(mut times: Vec<Duration>) -> String {
+    times.sort();
+    let [least, median, most] =
+        [0, times.len() / 2, times.len() - 1].map(|at| times[at].as_millis());
+    format!("{least} / {median} / {most} ms")
+}
