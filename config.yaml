@@ -23,11 +23,12 @@ options:
       more. Applied without a restart.
   failure-detection-seconds:
     type: int
-    default: 5
+    default: 2
     description: |
-      How long the primary must be silent before the Sentinels consider it down and promote a replica, in
-      seconds. The minimum is 4. Shorter times recover faster but mistake a slow machine for a failed one
-      more often. Applied without a restart.
+      Shortest silence after which the primary is replaced, in seconds; 2 to 300. If only its server is
+      silent and its machine answers, the charm waits at least 5 seconds. It also waits longer by itself
+      after pauses and slow forks. Raise it if your machines or networks pause for seconds. Applied without
+      a restart.
   maxclients:
     type: int
     default: 10000

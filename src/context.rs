@@ -175,6 +175,9 @@ pub struct WatchFile {
     /// How to reach the API server of Kubernetes, if this unit is a pod.
     #[serde(default)]
     pub kubernetes: Option<Access>,
+    /// Shortest silence after which the primary's machine counts as lost. Older versions wrote none.
+    #[serde(default)]
+    pub detection: Option<std::time::Duration>,
     /// Port on which the watcher reports the role of the local server over HTTP, if it does.
     #[serde(default)]
     pub health_port: Option<u16>,

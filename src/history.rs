@@ -12,7 +12,7 @@ use tracing::warn;
 
 use crate::{context::unix_now, limits::HISTORY_MAX, stale_primary::StalePrimary};
 use planner::{Observation, UnitName, limits::WORD_MAX_BYTES};
-use valkey::{limits::SWITCHOVER_PAUSE_LIMIT, switchover::SwitchoverRecord};
+use valkey::{limits::DETECTION_MIN, switchover::SwitchoverRecord};
 use workload::{Backend as _, Workload};
 
 /// One change of the primary.
@@ -129,7 +129,7 @@ impl Entry {
             Some(true) => Kind::Switchover,
             Some(false) => Kind::Failover,
             None if self.from.is_empty() => Kind::Bootstrap,
-            None if pause > Some(SWITCHOVER_PAUSE_LIMIT) => Kind::Failover,
+            None if pause >= Some(DETECTION_MIN) => Kind::Failover,
             // A machine that switches over while it shuts down reports that only after its next start.
             None => Kind::Unknown,
         }

@@ -25,7 +25,7 @@ pub const PEER_OBSERVE_LIMIT: Duration = Duration::from_secs(4);
 
 /// Smallest change of a clock backwards that matters to a Sentinel.
 ///
-/// The Sentinel detects a failed primary later by this amount. The value is below the shortest useful detection time.
+/// The Sentinel detects a failed primary later by this amount. The value is below its shortest detection time.
 pub const CLOCK_BACK_MIN: Duration = Duration::from_secs(2);
 
 /// Maximum time that a finished import waits for a joining or departing unit, which may have to copy all data.
@@ -220,6 +220,10 @@ pub const HISTORY_MAX: usize = 50;
 /// observation itself.
 pub const SWITCHOVER_READY_LIMIT: Duration = Duration::from_secs(3);
 
+/// Maximum time that action `switchover` keeps asking a primary that is too busy to answer: three observations of up to
+/// [`PEER_OBSERVE_LIMIT`] begin within it.
+pub const SWITCHOVER_BUSY_LIMIT: Duration = Duration::from_secs(10);
+
 /// Maximum time that action `switchover` waits until all Sentinels agree on the new primary.
 ///
 /// They are notified immediately. A Sentinel that missed the notification learns of the change from the next hello
@@ -259,6 +263,27 @@ pub const FROZEN_ASK_LIMIT: Duration = Duration::from_secs(1);
 /// primary was promoted just before, the server accepts writes that are lost for at most this long.
 pub const FENCE_RETRY: Duration = Duration::from_millis(5);
 
+/// How long a primary waits for the acknowledgements of a heartbeat. Later ones would be too old to prove contact.
+pub const HEARTBEAT_WAIT: Duration = Duration::from_millis(500);
+
+/// Longest time from a primary's last heartbeat to its last data with which its watcher counts as running.
+///
+/// Heartbeats are up to [`HEARTBEAT_WAIT`] apart, and a busy replica reads them at half the speed or less.
+pub const HEARTBEAT_GAP_MAX: Duration = Duration::from_secs(2);
+
+/// How long before the end of the detection time a replica's watcher connects to the other units, so that those that
+/// do not answer cost no time afterwards.
+pub const SURVEY_AHEAD: Duration = Duration::from_secs(1);
+
+/// How long after the end of the detection time a replica's watcher keeps asking. By default, Sentinel acts by then.
+pub const SURVEY_FOR: Duration = Duration::from_secs(3);
+
+/// Pause between two rounds of these questions. It adds to the duration of a failover.
+pub const SURVEY_PERIOD: Duration = Duration::from_millis(100);
+
+/// Maximum time for one of their answers: half of [`planner::limits::PROMOTION_LIMIT`].
+pub const SURVEY_ASK_LIMIT: Duration = Duration::from_secs(1);
+
 /// Age up to which HTTP clients get what the watcher last heard from the local server. After that, it asks again.
 ///
 /// A flood of requests therefore causes at most ten questions per second, whether the server answers or not.
@@ -270,12 +295,12 @@ pub const HEALTH_WAIT: Duration = Duration::from_millis(100);
 /// Age from which an answer from the local server no longer counts for HTTP clients.
 ///
 /// Healthy servers under heavy load have needed a second for an answer, and load balancers close all connections of a
-/// server that they consider down. No silent server is replaced within [`valkey::limits::DETECTION_MIN`].
+/// server that they consider down. No silent server is replaced within [`valkey::limits::DETECTION_DEFAULT`].
 pub const HEALTH_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Longest silence of its primary with which a replica still counts as healthy, if the HTTP client names no other limit.
 ///
-/// With the default options, a failover takes about seven seconds. Clients can read from the replicas in that time.
+/// With the default options, a failover takes up to seven seconds. Clients can read from the replicas in that time.
 pub const HEALTH_LAG_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum duration of an HTTP connection. Each is for one request.
@@ -335,6 +360,13 @@ const _: () = {
     assert!(
         planner::limits::FAILOVER_TIMEOUT.as_millis()
             == valkey::limits::FAILOVER_TIMEOUT.as_millis()
+    );
+    assert!(
+        planner::limits::SERVER_DETECTION_MIN.as_millis()
+            == valkey::limits::DETECTION_DEFAULT.as_millis()
+    );
+    assert!(
+        planner::limits::DETECTION_MAX.as_millis() == valkey::limits::DETECTION_MAX.as_millis()
     );
     assert!(kubernetes::limits::SERVER_PORT == valkey::limits::SERVER_PORT);
     assert!(kubernetes::limits::SERVER_TLS_PORT == valkey::limits::SERVER_TLS_PORT);

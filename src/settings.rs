@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use anyhow::Context as _;
 
 use crate::{clients::endpoint, context::Context, peer_tls};
-use planner::observation::Settings;
+use planner::{detection::Detection, observation::Settings};
 use valkey::{
     Credentials, InternalUser, Version,
     configuration::{SentinelSettings, SentinelTls, ServerSettings, StartFrom, TLS_REPLICATION},
@@ -186,10 +186,28 @@ fn comparable(recorded: Option<&str>, found: Option<String>) -> Option<String> {
     }
 }
 
+/// Returns the detection times that the primary has last asked for, as the watcher has recorded them.
+pub async fn recorded_detection(workload: &Workload) -> Option<Detection> {
+    let bytes = workload.read(&workload.layout().detection()).await.ok()??;
+    Detection::read(&String::from_utf8_lossy(&bytes))
+}
+
+/// Returns the detection times in force: those of the option, unless the primary asks for more.
+pub async fn detection(ctx: &Context) -> Detection {
+    let (mut machine, mut server) = (ctx.options.machine_detection, ctx.options.detection);
+    if let Some(workload) = &ctx.workload
+        && let Some(asked) = recorded_detection(workload).await
+    {
+        server = server.max(asked.server);
+        machine = machine.max(asked.machine).min(server);
+    }
+    Detection { machine, server }
+}
+
 /// Returns the settings that the planner compares with the running ones. Invalid options do not change anything that
 /// runs.
 pub async fn wanted(ctx: &Context) -> Settings {
-    let down_after_ms = u64::try_from(ctx.options.detection.as_millis()).unwrap_or(u64::MAX);
+    let down_after_ms = u64::try_from(detection(ctx).await.server.as_millis()).unwrap_or(u64::MAX);
     let sample = sample(ctx);
     let found = match &ctx.workload {
         Some(workload) => fingerprint(workload, Service::Server).await,

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::{apply, context::Context, stale_primary::StalePrimary, status};
+use crate::{apply, context::Context, settings, stale_primary::StalePrimary, status};
 use planner::{
     self, Observation, Reason, UnitName, invariants,
     observation::{Lease, Process, Role, Storage, Users},
@@ -72,6 +72,11 @@ pub async fn of(ctx: &Context, seen: &Observation, preserved: &[PreservedSet]) -
         &plan,
         format!("{}: {}", status.kind.as_str(), status.message),
     );
+    if seen.members().len() > 2 {
+        detail
+            .facts
+            .push(("Failure detection", detection(ctx).await));
+    }
     detail
         .facts
         .push(("Preserved data", preserved_data(preserved)));
@@ -79,6 +84,25 @@ pub async fn of(ctx: &Context, seen: &Observation, preserved: &[PreservedSet]) -
     detail.facts.extend(backups.map(|it| ("Backups", it)));
     detail.facts.push(("Users", client_users(ctx).await));
     detail
+}
+
+/// Says after which silence the primary is replaced, and why if that is later than the option asks for.
+async fn detection(ctx: &Context) -> String {
+    let times = settings::detection(ctx).await;
+    let why = |raised: bool, why| if raised { why } else { "" };
+    format!(
+        "{} s for a silent machine{}, {} s for a silent server{}",
+        times.machine.as_secs(),
+        why(
+            times.machine > ctx.options.machine_detection,
+            " (raised: the primary paused recently)"
+        ),
+        times.server.as_secs(),
+        why(
+            times.server > ctx.options.detection,
+            " (raised: the primary's forks take long)"
+        ),
+    )
 }
 
 /// Lists the users of programs, where they come from and which keys they may use.

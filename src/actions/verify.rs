@@ -211,7 +211,10 @@ fn primary(seen: &Observation, found: &mut Findings) {
         if !is_primary {
             continue;
         }
-        let lag_max = max_lag_seconds(Duration::from_millis(seen.settings.down_after_ms));
+        let lag_max = seen.settings.runtime.get("min-replicas-max-lag");
+        let lag_max = lag_max
+            .and_then(|it| it.parse().ok())
+            .unwrap_or_else(|| max_lag_seconds(Duration::from_millis(seen.settings.down_after_ms)));
         let good = server
             .replicas
             .iter()

@@ -8,8 +8,9 @@ use crate::{
     context::Context,
     limits::{LEASE_CONFIRM_LIMIT, LEASE_RENEWAL, LEASE_TTL},
     observe::{lease_owner, unit_of_lease},
+    watcher,
 };
-use planner::{Observation, UnitName, observation::Lease};
+use planner::{Observation, UnitName, limits::FENCE_ENGAGED, observation::Lease};
 use valkey::{
     Endpoint, ValkeyError,
     lease::LeaseOutcome,
@@ -204,6 +205,18 @@ pub(super) async fn set_min_replicas(
     value: usize,
 ) -> anyhow::Result<()> {
     let credentials = credentials(ctx)?;
+    let is_engaged = seen
+        .server(&seen.me)
+        .is_some_and(|it| it.min_replicas == Some(FENCE_ENGAGED));
+    if is_engaged && value > 0 && on.contains(&seen.me) && seen.serving().contains(&seen.me) {
+        let workload = super::workload(ctx)?;
+        Box::pin(watcher::outwait_election(
+            &workload,
+            &ctx.juju.address,
+            credentials,
+        ))
+        .await?;
+    }
     let value = &value.to_string();
     let set = on
         .iter()

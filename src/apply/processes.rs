@@ -607,6 +607,7 @@ async fn watch_content(ctx: &Context, workload: &Workload) -> anyhow::Result<Vec
         run: layout.run().to_owned(),
         workload: workload.kind(),
         kubernetes: ctx.api_server(),
+        detection: Some(ctx.options.machine_detection),
         health_port: ctx.options.health_port,
         metrics: monitoring::listener(ctx).await,
         // Empty until the leader has created the passwords.

@@ -31,7 +31,7 @@ struct Started {
 }
 
 /// Parts of the names of settings that change during normal operation, and not by hand.
-const OPERATIONAL: [&str; 9] = [
+const OPERATIONAL: [&str; 10] = [
     "auth",
     "pass",
     "user",
@@ -41,6 +41,8 @@ const OPERATIONAL: [&str; 9] = [
     "replica-priority",
     "min-replicas",
     "appendonly",
+    // The older name of `busy-reply-threshold`.
+    "lua-time-limit",
 ];
 
 /// Content of the marker file on a unit that was the primary.

@@ -3,20 +3,21 @@
 //!
 //! [`planner::fence`]: planner::fence
 
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::sleep};
 use tracing::{info, warn};
 
 use planner::{
     fence::{Guard, Next, Opinion, Sample},
-    limits::FENCE_ENGAGED,
+    limits::{FENCE_CONFIRMED_FOR, FENCE_ENGAGED},
     numbers::min_replicas_to_write,
 };
-use valkey::{Credentials, PrimaryView, Role};
+use valkey::{Credentials, Role};
 use workload::{Workload, machine::running_time};
 
 use super::{
+    heartbeat::Heartbeat,
     local_server::{Answer, Heard, LocalServer},
-    sentinels,
+    sentinels::{self, Report},
     wake::Waker,
 };
 
@@ -27,6 +28,7 @@ pub(super) async fn guard(
     address: &str,
     credentials: &Credentials,
     server: &LocalServer<'_>,
+    heartbeat: &Heartbeat,
     waker: &Waker,
     replaced: &Notify,
 ) {
@@ -36,7 +38,8 @@ pub(super) async fn guard(
     loop {
         let heard = tokio::select! {
             biased;
-            heard = news.next() => heard,
+            heard = news.next() => Some(heard),
+            () = heartbeat.lost.notified() => None,
             () = replaced.notified() => {
                 guard.announced();
                 server.ask_now();
@@ -44,14 +47,18 @@ pub(super) async fn guard(
             }
         };
         match heard {
-            Heard::Answer(answer) => {
+            Some(Heard::Answer(answer)) => {
+                heartbeat.adapt(&answer.info);
                 let sample = sample(&answer);
                 let normal_setting = if sample.setting == FENCE_ENGAGED {
                     normal_setting(workload).await
                 } else {
                     0
                 };
-                if guard.observe(running_time(), sample, normal_setting) == Next::Ask {
+                let next = guard.observe(running_time(), sample, normal_setting);
+                if heartbeat.take_lapse() {
+                    guard.lost_contact();
+                } else if next == Next::Ask {
                     let opinions = opinions(workload, address, credentials).await;
                     guard.heard(running_time(), &opinions);
                 }
@@ -59,8 +66,15 @@ pub(super) async fn guard(
                     waker.wake("the write fence was lifted");
                 }
             }
-            Heard::Silence(silent_for) | Heard::Busy(silent_for) => guard.lost_touch(silent_for),
-            Heard::Ended => guard.ended(),
+            Some(Heard::Silence(silent_for) | Heard::Busy(silent_for)) => {
+                guard.lost_touch(silent_for);
+            }
+            Some(Heard::Ended) => guard.ended(),
+            None => {}
+        }
+        heartbeat.require(guard.needed());
+        if heartbeat.take_lapse() {
+            guard.lost_contact();
         }
         if guard.order() != order {
             order = guard.order();
@@ -97,18 +111,54 @@ async fn normal_setting(workload: &Workload) -> u64 {
 
 /// Asks all Sentinels for their opinion on the local server.
 async fn opinions(workload: &Workload, address: &str, credentials: &Credentials) -> Vec<Opinion> {
-    let views = sentinels::views(workload, address, credentials).await;
-    let opinion = |view: &Option<_>| match view {
-        None => Opinion::Silent,
-        Some(view) => opinion_of(view, address),
+    let reports = sentinels::ask_all(workload, address, credentials, async |client| {
+        Report::with_votes(client).await.ok()
+    });
+    let opinion = |answer: Option<(Report, u64)>| {
+        answer.map_or(Opinion::Silent, |(report, voted_epoch)| {
+            opinion_of(&report, voted_epoch, address)
+        })
     };
-    views.unwrap_or_default().iter().map(opinion).collect()
+    reports
+        .await
+        .unwrap_or_default()
+        .into_iter()
+        .map(opinion)
+        .collect()
 }
 
-fn opinion_of(view: &PrimaryView, address: &str) -> Opinion {
-    Opinion::of(
+fn opinion_of(report: &Report, voted_epoch: u64, address: &str) -> Opinion {
+    let view = &report.view;
+    let opinion = Opinion::of(
         view.address.host() == address,
         view.flags.is_down(),
         view.flags.failover_in_progress(),
-    )
+    );
+    if opinion == Opinion::Confirms && (voted_epoch > view.config_epoch || !report.hears(address)) {
+        return Opinion::Hesitates;
+    }
+    opinion
+}
+
+/// Waits for the end of another watcher's election, if one may be running. For hooks that lift the write fence: their
+/// observation shows only Sentinel's own failovers.
+///
+/// # Errors
+///
+/// When the local server is being replaced.
+pub(crate) async fn outwait_election(
+    workload: &Workload,
+    address: &str,
+    credentials: &Credentials,
+) -> anyhow::Result<()> {
+    let mut said = opinions(workload, address, credentials).await;
+    if said.contains(&Opinion::Hesitates) {
+        sleep(FENCE_CONFIRMED_FOR).await;
+        said = opinions(workload, address, credentials).await;
+    }
+    anyhow::ensure!(
+        !said.contains(&Opinion::Denies),
+        "a Sentinel reports another primary"
+    );
+    Ok(())
 }

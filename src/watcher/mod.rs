@@ -6,6 +6,9 @@
 //!
 //! - records the position of the local data once per second,
 //! - keeps the write fence of a primary engaged until the Sentinels confirm the primary,
+//! - sends heartbeats from a primary, and engages its write fence when the other units no longer hear it,
+//! - promotes a replica when the primary's whole machine is silent,
+//! - ends a script that would get a healthy primary replaced,
 //! - preserves the data set of a stale primary,
 //! - kills a primary that froze and was replaced,
 //! - reserves connections for the charm when clients use all of theirs,
@@ -19,15 +22,18 @@
 //!
 //! A parent process starts the watcher again when it exits.
 
+mod fast_failover;
 mod fence;
 mod frozen;
 mod health;
+mod heartbeat;
 mod http;
 mod local_server;
 mod metrics;
 mod promotable;
 mod promotion;
 mod room;
+mod scripts;
 mod sentinels;
 mod services;
 pub(crate) mod supervise;
@@ -43,6 +49,7 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
+pub(crate) use fence::outwait_election;
 pub(crate) use wake::Waker;
 
 use crate::{
@@ -51,7 +58,7 @@ use crate::{
 use valkey::{
     Credentials, InternalUser,
     events::{InstanceEvent, InstanceKind, SentinelEvent, SentinelEvents},
-    limits::{EPOCH_MAX, SENTINEL_PORT},
+    limits::{DETECTION_DEFAULT, EPOCH_MAX, SENTINEL_PORT},
 };
 use workload::{self, Backend as _, Layout, Service, ServiceStatus, Workload};
 
@@ -93,6 +100,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
     let switched = Notify::new();
     let replaced = Notify::new();
     let outage = promotion::Outage::default();
+    let heartbeat = heartbeat::Heartbeat::new(file.detection.unwrap_or(DETECTION_DEFAULT));
     let server = LocalServer::new(&workload, &file.address, &credentials);
     units::trust(&workload, &file.address).await;
     info!(unit = file.unit, "Watching");
@@ -108,7 +116,11 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = frozen::guard(&workload, &file.address, &credentials, server.news(), &waker) => {}
         () = promotable::guard(&workload, server.news()) => {}
         () = health::report(&file, &server) => {}
-        () = fence::guard(&workload, &file.address, &credentials, &server, &waker, &replaced) => {}
+        () = Box::pin(heartbeat.keep(&workload, &file.address, &credentials)) => {}
+        () = Box::pin(heartbeat.record(&workload, &waker)) => {}
+        () = fence::guard(&workload, &file.address, &credentials, &server, &heartbeat, &waker, &replaced) => {}
+        () = Box::pin(fast_failover::guard(&credentials, &server, &heartbeat)) => {}
+        () = scripts::guard(server.news()) => {}
         () = room::guard(Service::Server, &file.address, &credentials, &waker) => {}
         () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
         () = metrics::serve(&file, &workload, &credentials) => {}

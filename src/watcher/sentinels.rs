@@ -1,10 +1,14 @@
 //! Asks all Sentinels directly, for decisions that need more than the local server's answer.
 
+use std::time::Duration;
+
+use anyhow::Context as _;
 use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::{clients::sentinel_client, limits::FROZEN_ASK_LIMIT};
-use valkey::{Credentials, PrimaryView};
+use planner::limits::HEARD_WITHIN;
+use valkey::{Credentials, PrimaryView, SentinelClient, SentinelPeer};
 use workload::{Backend as _, Workload};
 
 /// Asks the local Sentinel, and all Sentinels that it has ever known, for the primary. All are asked in parallel.
@@ -15,20 +19,83 @@ pub(super) async fn views(
     address: &str,
     credentials: &Credentials,
 ) -> Option<Vec<Option<PrimaryView>>> {
+    ask_all(workload, address, credentials, async |client| {
+        client.primary().await.ok()?
+    })
+    .await
+}
+
+/// Like [`views`], for any question.
+pub(super) async fn ask_all<T>(
+    workload: &Workload,
+    address: &str,
+    credentials: &Credentials,
+    question: impl AsyncFn(&SentinelClient) -> Option<T>,
+) -> Option<Vec<Option<T>>> {
     let mut sentinels = known(workload).await?;
     sentinels.push(address.to_owned());
-    let asked = sentinels.iter().map(|host| async move {
-        let view = timeout(FROZEN_ASK_LIMIT, async {
-            sentinel_client(host, credentials)
-                .await
-                .ok()?
-                .primary()
-                .await
-                .ok()?
-        });
-        view.await.ok().flatten()
-    });
+    let asked = sentinels
+        .iter()
+        .map(|host| ask(host, credentials, &question));
     Some(join_all(asked).await)
+}
+
+async fn ask<T>(
+    host: &str,
+    credentials: &Credentials,
+    question: &impl AsyncFn(&SentinelClient) -> Option<T>,
+) -> Option<T> {
+    let answer = async { question(&sentinel_client(host, credentials).await.ok()?).await };
+    timeout(FROZEN_ASK_LIMIT, answer).await.ok()?
+}
+
+/// Asks the Sentinel at `host` whether it hears the machine at `address`.
+pub(super) async fn hears(host: &str, address: &str, credentials: &Credentials) -> bool {
+    let report = ask(host, credentials, &async |client| {
+        Report::of(client).await.ok()
+    })
+    .await;
+    report.is_some_and(|report| report.hears(address))
+}
+
+/// What one Sentinel knows about the primary and the other Sentinels.
+pub(super) struct Report {
+    pub(super) view: PrimaryView,
+    pub(super) peers: Vec<SentinelPeer>,
+}
+
+impl Report {
+    async fn of(client: &SentinelClient) -> anyhow::Result<Self> {
+        let (view, peers) = tokio::try_join!(client.primary(), client.sentinels())?;
+        let view = view.context("Sentinel monitors no primary")?;
+        Ok(Self { view, peers })
+    }
+
+    /// Asks for a report, and for the highest epoch in which the Sentinel knows of a vote.
+    pub(super) async fn with_votes(client: &SentinelClient) -> anyhow::Result<(Self, u64)> {
+        let before = client
+            .primary()
+            .await?
+            .context("Sentinel monitors no primary")?;
+        let voted_epoch = client.known_epoch(&before).await?;
+        // A Sentinel that has switched in between reports no vote, so the report has to be the later answer.
+        Ok((Self::of(client).await?, voted_epoch))
+    }
+
+    /// Returns how long neither a primary nor a Sentinel at `host` has answered; `None` if none is known there.
+    pub(super) fn silence_of(&self, host: &str) -> Option<Duration> {
+        let peers = self.peers.iter().map(|it| (&it.address, it.silence_ms));
+        peers
+            .chain([(&self.view.address, self.view.silence_ms)])
+            .filter(|(address, _)| address.host() == host)
+            .map(|(_, silence_ms)| Duration::from_millis(silence_ms))
+            .min()
+    }
+
+    /// Returns whether the machine at `host` answers this Sentinel.
+    pub(super) fn hears(&self, host: &str) -> bool {
+        self.silence_of(host).is_some_and(|it| it < HEARD_WITHIN)
+    }
 }
 
 /// Returns the hosts of the other Sentinels that the local one has ever known.

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use crate::{
     net::{Action, CLIENT_ADDRESS, Direction},
-    report::{CUT_OFF, FENCED, Limits},
+    report::{CUT_OFF, FENCED, FENCED_BY_WATCHER, Limits, MACHINE_SILENT},
     world::World,
     writers::v4,
 };
@@ -39,14 +39,40 @@ const ISOLATED: Limits = Limits {
 
 /// Isolates the primary until a replica was promoted, and for some time after that.
 fn isolate_primary(case: &'static str, direction: Direction, action: Action) {
-    let mut world = World::new(case);
+    let mut world = World::alone(case);
     let old = world.primary.clone();
     world.begin();
     world.isolate(&old, direction, action);
     world.wait_for_failover(&old);
     world.hold_until(CUT);
     world.rejoin(&old);
+    world.report(3).check(&Limits {
+        gap: Some(MACHINE_SILENT),
+        stale_writes_for: Some(FENCED_BY_WATCHER),
+        ..ISOLATED
+    });
+}
+
+/// Without the watcher's heartbeats, the replicas wait until the server has stopped by itself.
+#[test]
+fn cut_while_the_watcher_is_frozen() {
+    let mut world = World::new("cut_while_the_watcher_is_frozen");
+    let old = world.primary.clone();
+    let watcher = world.watcher_processes(&old);
+    world.begin();
+    world.hold_until(Duration::from_secs(1));
+    for process in &watcher {
+        signal(*process, Signal::STOP);
+    }
+    world.hold_until(Duration::from_secs(5));
+    let began = world.begin();
+    world.isolate(&old, Direction::Both, Action::Drop);
+    world.wait_for_failover(&old);
+    let waited = began.elapsed();
+    watcher.into_iter().for_each(World::wake);
+    world.rejoin(&old);
     world.report(3).check(&ISOLATED);
+    assert!(waited > FENCED, "promoted after {waited:?}");
 }
 
 #[test]

@@ -13,6 +13,10 @@ pub const UNIT_LOST: Duration = DETECTION.saturating_add(Duration::from_secs(2))
 /// Write gap after the primary was isolated. The silence counts from the Sentinels' next ping, a quarter of a second
 /// later, and a promotion is visible after up to a second.
 pub const CUT_OFF: Duration = DETECTION.saturating_add(Duration::from_secs(2));
+/// Longest that an isolated primary may accept writes while its watcher runs: a second, and the time to make the cut.
+pub const FENCED_BY_WATCHER: Duration = Duration::from_millis(1200);
+/// Write gap after the primary's whole machine fell silent, if nothing raised the detection time.
+pub const MACHINE_SILENT: Duration = Duration::from_millis(3300);
 /// Write gap after the primary's server was killed.
 pub const SERVER_KILLED: Duration = Duration::from_millis(2500);
 /// Factor by which all time limits grow while other tests keep the cores busy, in percent.

@@ -59,7 +59,15 @@ impl World {
 
     /// Like [`Self::new`], with another number of units, and with small disks of `disk_mib` MiB.
     pub fn with_disks(case: &'static str, units: usize, disk_mib: Option<u32>) -> Self {
-        let model = Model::new();
+        Self::in_model(Model::new(), case, units, disk_mib)
+    }
+
+    /// Like [`Self::new`], while no other case runs. A busy machine raises the detection time.
+    pub fn alone(case: &'static str) -> Self {
+        Self::in_model(Model::alone(), case, 3, None)
+    }
+
+    fn in_model(model: Model, case: &'static str, units: usize, disk_mib: Option<u32>) -> Self {
         let net = Net::new();
         net.record_state(model.state());
         net.namespace(ADMIN).enter();

@@ -1,9 +1,16 @@
 //! Runs scripts on the models.
 
+use std::collections::HashMap;
+
 use crate::script::{Do, SentinelState, ServerState, World};
 use testkit::models::{
     Cluster, Failure, Hello, Reply, SentinelCommand, SentinelFacts, SentinelStart, ServerCommand,
-    ServerFacts, ServerStart, Timings,
+    ServerFacts, ServerStart, Timings, protocol,
+};
+use valkey::{
+    Endpoint,
+    limits::{HEARTBEAT_CHANNEL, SENTINEL_PORT, SERVER_PORT},
+    simulation,
 };
 
 /// Units on the models.
@@ -124,6 +131,57 @@ impl Modelled {
         given
     }
 
+    /// Sends a command as the charm does, and waits for the reply.
+    fn ask<T: redis::FromRedisValue>(&mut self, unit: usize, port: u16, command: &str) -> T {
+        let name = &self.names[unit];
+        let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        let mut reply = protocol::ask(
+            &mut self.cluster,
+            name,
+            &Endpoint::new(name, port).unwrap(),
+            &words,
+        );
+        if let simulation::Reply::Waiting(number) = reply {
+            self.cluster.advance(self.cluster.now() + 1_500);
+            reply = protocol::late_reply(&mut self.cluster, number).unwrap();
+        }
+        let simulation::Reply::Value(_, value) = reply else {
+            panic!("{command}: {reply:?}");
+        };
+        redis::from_redis_value(value).unwrap()
+    }
+
+    fn heartbeat(&mut self, from: usize, to: usize) -> String {
+        let replica = Endpoint::new(&self.names[to], SERVER_PORT).unwrap();
+        let mut heard = None;
+        let mut listen = |cluster: &mut Cluster| {
+            protocol::next_message(cluster, replica.host(), &replica, &mut heard).unwrap()
+        };
+        listen(&mut self.cluster);
+        self.ask::<u64>(
+            from,
+            SERVER_PORT,
+            &format!("PUBLISH {HEARTBEAT_CHANNEL} beat"),
+        );
+        let count: u64 = self.ask(from, SERVER_PORT, "WAIT 3 1500");
+        format!(
+            "{count} {:?}",
+            listen(&mut self.cluster).map(|(_, text)| text)
+        )
+    }
+
+    fn misses(&mut self, unit: usize) -> String {
+        type Fields = HashMap<String, String>;
+        let primary: Fields = self.ask(unit, SENTINEL_PORT, "SENTINEL MASTER primary");
+        let peers: Vec<Fields> = self.ask(unit, SENTINEL_PORT, "SENTINEL SENTINELS primary");
+        let peer = peers.iter().find(|it| it["ip"] == self.names[0]).unwrap();
+        let is_missed = |it: &Fields| {
+            it.get("last-ping-sent")
+                .is_some_and(|ms| ms.parse::<u64>().unwrap() >= 2_000)
+        };
+        format!("{:?}", [&primary, peer].map(is_missed))
+    }
+
     fn hello(&mut self, primary: usize) {
         for unit in 0..self.names.len() {
             let Some(view) = self.view(unit).and_then(|facts| facts.view) else {
@@ -208,6 +266,8 @@ impl World for Modelled {
             Do::GetAck(unit) => {
                 let _ = self.server_command(unit, &ServerCommand::GetAck);
             }
+            Do::Heartbeat(from, to) => return Some(self.heartbeat(from, to)),
+            Do::Misses(unit) => return Some(self.misses(unit)),
             Do::Hello(unit) => self.hello(unit),
             Do::CutOff(unit) => self.cluster.cut_off(&self.names[unit]),
             Do::Heal(_) => self.cluster.heal_all(),

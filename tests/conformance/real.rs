@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use redis::aio::MultiplexedConnection;
 use valkey::configuration::StartFrom;
+use valkey::heartbeat::Heartbeats;
 use valkey::hello::Hello;
 use valkey::limits::SERVER_PORT;
 use valkey::server::ShutdownSave;
@@ -162,6 +163,35 @@ impl Real {
         }
     }
 
+    async fn heartbeat(&self, from: usize, to: usize) -> String {
+        let replica = &self.cluster.nodes[to].server;
+        let mut heard = Heartbeats::subscribe(replica, &self.cluster.credentials)
+            .await
+            .unwrap();
+        let primary = self.cluster.server(from).await;
+        primary.send_heartbeat("beat").await.unwrap();
+        // There are only two replicas, so this takes the whole time.
+        let count = primary
+            .wait_replicas(3, Duration::from_millis(1_500))
+            .await
+            .unwrap();
+        format!("{count} {:?}", heard.latest().unwrap())
+    }
+
+    async fn misses(&self, unit: usize) -> String {
+        let client = self.cluster.sentinel(unit).await;
+        let primary = client.primary().await.unwrap().unwrap();
+        let peers = client.sentinels().await.unwrap();
+        let peer = peers
+            .iter()
+            .find(|it| self.number(&it.address) == 0)
+            .unwrap();
+        format!(
+            "{:?}",
+            [primary.silence_ms, peer.silence_ms].map(|it| it >= 2_000)
+        )
+    }
+
     fn process(&self, unit: usize, sentinel: bool) -> &testkit::valkey_cluster::Process {
         let node = &self.cluster.nodes[unit];
         let process = if sentinel {
@@ -310,6 +340,8 @@ impl World for Real {
                         .to_owned(),
                 });
             }
+            Do::Heartbeat(from, to) => return Some(self.heartbeat(from, to).await),
+            Do::Misses(unit) => return Some(self.misses(unit).await),
             Do::Reset(unit) => self.cluster.sentinel(unit).await.reset().await.unwrap(),
             Do::Quorum(unit, quorum) => {
                 let quorum = u64::try_from(quorum).unwrap();

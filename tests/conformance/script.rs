@@ -47,6 +47,10 @@ pub enum Do {
     FailoverTo(usize, usize),
     /// `REPLCONF GETACK` to a replica.
     GetAck(usize),
+    /// Sends a heartbeat from a primary; records how many replicas acknowledge it, and whether a replica hears it.
+    Heartbeat(usize, usize),
+    /// Records whether a Sentinel has missed the primary, and the Sentinel of unit 0, for two seconds.
+    Misses(usize),
     /// Publishes to all Sentinels, in the epoch of the last votes, that this unit is the primary.
     Hello(usize),
     /// Writes one key to a server; records its answer.

@@ -5,10 +5,10 @@ use crate::script::Cond::{
     View,
 };
 use crate::script::Do::{
-    self, Copies, CutOff, Epoch, Failover, FailoverTo, Freeze, FreezeSentinel, GetAck, Heal, Hello,
-    Is, Kill, MinReplicas, Missing, Priority, Quorum, ReplicaOf, Reset, Shutdown, Start,
-    StartEmpty, StartSentinel, StartSnapshot, StopSentinel, Thaw, ThawSentinel, Until, Votes, Wait,
-    Write, WriteLater, WriteUntilRefused, Writes,
+    self, Copies, CutOff, Epoch, Failover, FailoverTo, Freeze, FreezeSentinel, GetAck, Heal,
+    Heartbeat, Hello, Is, Kill, MinReplicas, Misses, Missing, Priority, Quorum, ReplicaOf, Reset,
+    Shutdown, Start, StartEmpty, StartSentinel, StartSnapshot, StopSentinel, Thaw, ThawSentinel,
+    Until, Votes, Wait, Write, WriteLater, WriteUntilRefused, Writes,
 };
 
 /// Makes Sentinel prefer unit 1 in a failover.
@@ -81,6 +81,29 @@ pub fn all() -> Vec<(&'static str, Vec<Do>)> {
                 Wait(2_500),
                 Write(0),
             ],
+        ),
+        (
+            "heartbeats pass the write fence, and only replicas that run acknowledge them",
+            without_failover(&[
+                Until(Streams(0, 2), 20_000),
+                MinReplicas(9_999),
+                Write(0),
+                Heartbeat(0, 1),
+                Freeze(2),
+                Heartbeat(0, 1),
+            ]),
+        ),
+        (
+            "Sentinel tells a silent server from a silent machine",
+            without_failover(&[
+                Misses(1),
+                Freeze(0),
+                Wait(3_500),
+                Misses(1),
+                StopSentinel(0),
+                Wait(3_500),
+                Misses(1),
+            ]),
         ),
         (
             "an empty primary empties its replicas",
@@ -371,6 +394,18 @@ pub fn with_cuts() -> Vec<(&'static str, Vec<Do>)> {
                 Until(Streams(0, 2), 20_000),
                 Copies(0),
                 Write(0),
+            ],
+        ),
+        (
+            "the heartbeats of an isolated primary reach nobody, and Sentinel misses its machine",
+            vec![
+                Quorum(1, 4),
+                Quorum(2, 4),
+                CutOff(0),
+                Heartbeat(0, 1),
+                Wait(2_000),
+                Misses(1),
+                Heal(0),
             ],
         ),
         (

@@ -284,9 +284,9 @@ fn a_primary_that_is_replaced_during_a_script_loses_no_acknowledged_write() {
     let password = &model.passwords().server;
     let mut wire =
         Wire::connect(address, "charmed-operator", password, A_UNIT).expect("the primary answers");
-    let reply = wire.call(&["EVAL", "while true do end", "0"]);
+    let reply = wire.call(&["EVAL", "redis.call('SET', 'x', 1) while true do end", "0"]);
     println!("the script ended: {reply:?}");
-    // Sentinel kills the script and replaces the server at the same time. Every acknowledged write must still exist.
+    // A script that has written ends only with its server. Every acknowledged write must still exist.
     model.promoted(&busy);
     let settled = model.settled(3, A_UNIT * 2);
     writers.expect_nothing_lost(&model, &settled.primary);

@@ -17,6 +17,7 @@ mod damaged_files;
 mod declared_users;
 mod environment_faults;
 mod example;
+mod false_alarms;
 mod faults;
 mod frozen_primary;
 mod health;

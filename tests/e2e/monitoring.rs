@@ -247,8 +247,8 @@ fn all_units_report_the_same_failover_even_one_that_joins_later() {
         [&first["to"], &failover["from"], &failover["to"]],
         [old.name.as_str(), &old.name, &new.name]
     );
-    // Sentinel waits for five seconds.
-    assert!((3000..60_000).contains(&failover["pause-ms"].as_u64().unwrap()));
+    // The detection time is two seconds or more.
+    assert!((2000..60_000).contains(&failover["pause-ms"].as_u64().unwrap()));
 }
 
 #[test]

@@ -51,6 +51,7 @@ fn watch(
         run: run.clone(),
         workload: Kind::Process,
         kubernetes: Some(namespace.access()),
+        detection: None,
         health_port: None,
         metrics: None,
         credentials: pods.credentials.to_secret(),

@@ -1,4 +1,5 @@
 //! Model checks the two locks: the rolling-ops lock in the databags and the membership lease in Valkey.
+//! `fence` checks a third exclusion: that of an old and a new primary.
 
 #![allow(
     clippy::expect_used,
@@ -14,6 +15,7 @@
 
 mod bootstrap;
 mod cuts;
+mod fence;
 mod hook;
 mod injected;
 mod memo;

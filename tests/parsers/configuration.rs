@@ -41,7 +41,7 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ("persistence", &["aof", "rdb", "none", "aof # x"]),
     ("repl-backlog-size", &["256mb", "1048576", "1mb\r\nport 1"]),
     ("log-level", &["notice", "debug", "warning\\"]),
-    ("failure-detection-seconds", &["5", "300", "4"]),
+    ("failure-detection-seconds", &["5", "300", "2"]),
     ("maxclients", &["10000", "10"]),
     ("io-threads", &["1", "128"]),
     ("databases", &["16", "10000"]),
@@ -211,7 +211,7 @@ proptest! {
                 prop_assert!((10..=1_000_000).contains(&options.max_clients));
                 prop_assert!((1..=128).contains(&options.io_threads));
                 prop_assert!((1..=10_000).contains(&options.databases));
-                prop_assert!((4..=300).contains(&options.detection.as_secs()));
+                prop_assert!((5..=300).contains(&options.detection.as_secs()));
                 let bytes = options.max_memory.bytes(Some(u64::MAX));
                 prop_assert!(options.backlog_bytes.is_none_or(|n| i64::try_from(n).is_ok()) && bytes < u64::MAX);
             }

@@ -211,6 +211,7 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
                 world.cluster.slow_copies(0);
             });
         }
+        Fault::SlowForks { took } => ctx.with(|world| world.cluster.report_forks(took)),
         Fault::AgentAway { unit, duration } => ctx.with(|world| {
             let until = world.now + duration;
             if let Some(known) = world.juju.units.get_mut(&unit) {

@@ -10,6 +10,7 @@
 )]
 
 mod clients;
+mod failover;
 mod faults;
 mod generate;
 mod injected;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, panic::resume_unwind, rc::Rc, thread};
 
 use planner::decorated::{decide_by, undecorated};
-use testkit::models::{Cluster, Millis, Timings};
+use testkit::models::{Acknowledged, Cluster, Millis, Timings};
 use tokio::{runtime::Builder, task::LocalSet};
 
 use crate::{
@@ -47,6 +47,10 @@ pub struct Outcome {
     pub text: Vec<String>,
     /// Number of acknowledged writes.
     pub writes: usize,
+    /// These writes.
+    pub acknowledged: Vec<Acknowledged>,
+    /// When each fault began that may cost writes.
+    pub harmed_at: Vec<Millis>,
     /// Number of observations in all hooks.
     pub observations: u64,
     /// Number of hooks.
@@ -116,6 +120,8 @@ async fn live(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Ou
             ended_at: ctx.script_now(),
             text: world.trace.text.take().unwrap_or_default(),
             writes: world.cluster.acknowledged().len(),
+            acknowledged: world.cluster.acknowledged().to_vec(),
+            harmed_at: world.oracles.harmful.iter().map(|it| it.begin).collect(),
             observations: world.oracles.observations,
             hooks: world.oracles.hooks,
         }

@@ -110,6 +110,8 @@ faults! {
     SlowReplication "slow-replication" (unit: u8, delay: Millis, duration: Millis);
     /// Full copies that begin within this time take longer.
     SlowCopies "slow-copies" (longer: Millis, duration: Millis);
+    /// From now on, the servers report forks of this duration.
+    SlowForks "slow-forks" (took: Millis);
     /// Juju's agent of a unit runs no hooks for a time.
     AgentAway "agent-away" (unit: u8, duration: Millis);
     /// The watcher's calls to Juju are lost for a time.

@@ -6,6 +6,9 @@
 //! engages the fence: it sets `min-replicas-to-write` higher than any number of replicas, and lifts it when the
 //! Sentinels confirm the primary.
 //!
+//! The server also needs up to four seconds to miss its replicas. The watcher engages the fence as soon as it has lost
+//! [`crate::detection::Contact`] with the other units.
+//!
 //! The fence does not block a healthy primary for long. It matters only once the replicas are back. Then it is lifted
 //! at once if all Sentinels confirm the primary, after a moment if a majority does, and after a time limit in any case,
 //! unless a majority reports another primary. With one or two units there is no fence.
@@ -36,6 +39,9 @@ pub enum Opinion {
     Silent,
     /// The server is the primary and healthy.
     Confirms,
+    /// As [`Opinion::Confirms`], but a watcher may be replacing the server: the Sentinel has voted since the primary
+    /// was elected, or does not hear its machine.
+    Hesitates,
     /// The server is the primary, but is unreachable or being replaced.
     Doubts,
     /// Another server is the primary.
@@ -80,10 +86,10 @@ pub fn summarize(opinions: &[Opinion]) -> Summary {
             .count()
     };
     let more_than_half = |number: usize| number > opinions.len() / 2;
-    let confirm = count(Opinion::Confirms);
+    let confirm = count(Opinion::Confirms) + count(Opinion::Hesitates);
     if more_than_half(count(Opinion::Denies)) {
         Summary::Replaced
-    } else if confirm == opinions.len() && confirm > 0 {
+    } else if count(Opinion::Confirms) == opinions.len() && confirm > 0 {
         Summary::All
     } else if more_than_half(confirm) && confirm + count(Opinion::Silent) == opinions.len() {
         Summary::Majority
@@ -105,7 +111,7 @@ pub enum Next {
 ///
 /// The caller reports what the server and the Sentinels answer, and sets the value that [`Guard::order`] returns. The
 /// order stays until an observation shows the new value, so that a refused or lost command is repeated.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Guard {
     /// Last regular `min-replicas-to-write` of a primary that has a fence.
     fence: Option<u64>,
@@ -114,7 +120,7 @@ pub struct Guard {
     phase: Phase,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Phase {
     /// The server decides by itself. `closed_since` is the time since when it has too few replicas.
     Free { closed_since: Option<Duration> },
@@ -132,7 +138,7 @@ impl Default for Phase {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Engaged {
     fence: u64,
     met_since: Option<Duration>,
@@ -214,6 +220,24 @@ impl Guard {
     pub fn lost_touch(&mut self, silent_for: Duration) {
         let open = matches!(self.phase, Phase::Free { .. } | Phase::Lifting(_));
         if open && self.fence.is_some() && (self.replaced || silent_for >= FREEZE_NOTICED) {
+            self.phase = Phase::Engaging;
+        }
+    }
+
+    /// Returns how many other units have to hear the local server; 0 unless it is a primary with a write fence.
+    #[must_use]
+    pub fn needed(&self) -> u64 {
+        match self.phase {
+            Phase::Engaged(engaged) => engaged.fence,
+            Phase::Free { .. } | Phase::Engaging | Phase::Lifting(_) => self.fence.unwrap_or(0),
+        }
+    }
+
+    /// Decides when too few other units have heard this one. What the Sentinels said before no longer counts.
+    pub const fn lost_contact(&mut self) {
+        if let Phase::Engaged(engaged) = &mut self.phase {
+            *engaged = Engaged::new(engaged.fence);
+        } else if self.fence.is_some() {
             self.phase = Phase::Engaging;
         }
     }
@@ -313,6 +337,7 @@ mod tests {
             .map(|letter| match letter {
                 'c' => Opinion::Confirms,
                 'd' => Opinion::Doubts,
+                'h' => Opinion::Hesitates,
                 'n' => Opinion::Denies,
                 _ => Opinion::Silent,
             })
@@ -326,6 +351,7 @@ mod tests {
             ("", Summary::Open),
             ("ccc", Summary::All),
             ("cc-", Summary::Majority),
+            ("chh", Summary::Majority),
             // A Sentinel that doubts may be about to replace the primary; one that denies has done so.
             ("ccd", Summary::Open),
             ("ccn", Summary::Open),

@@ -15,7 +15,9 @@
 
 #[cfg(feature = "simulation")]
 pub mod decorated;
+pub mod detection;
 pub mod facts;
+pub mod fast_failover;
 pub mod fence;
 pub mod invariants;
 mod leader;

@@ -50,8 +50,8 @@ pub const TARGET_SILENCE_MAX_S: u64 = 3;
 /// Time without an answer from the primary, or without the watcher running, after which the primary may have been
 /// replaced.
 ///
-/// A primary cannot be replaced in less than the shortest detection time. This limit is one second shorter, so that the
-/// command to refuse writes is already queued when the server wakes up.
+/// Sentinel replaces no primary within [`SERVER_DETECTION_MIN`]. This limit is shorter, so that the command to refuse
+/// writes is already queued when the server wakes up.
 pub const FREEZE_NOTICED: Duration = Duration::from_secs(3);
 
 /// `min-replicas-to-write` of a primary whose write fence the watcher has engaged: more replicas than there can ever be
@@ -60,14 +60,14 @@ pub const FENCE_ENGAGED: u64 = 9_999;
 
 /// Time for which replicas are missing before the watcher engages the write fence.
 ///
-/// The server alone handles a short interruption of the replicas. The fence still engages at least a second before a
-/// replica can be promoted.
+/// The server alone handles a short interruption of the replicas. The fence still engages at least a second before
+/// Sentinel can promote a replica.
 pub const FENCE_CLOSED_FOR: Duration = Duration::from_secs(1);
 
 /// Time for which a majority of the Sentinels has to confirm a primary before the watcher lifts its write fence.
 ///
 /// It takes 0.5 s to 1.5 s from the vote for a failover until all Sentinels know about the promotion
-/// (`docs/measurements.md`). This limit is twice that, because Sentinels do not report that they have voted.
+/// (`docs/measurements.md`). This limit is twice that, because a vote does not show whether a promotion follows.
 pub const FENCE_CONFIRMED_FOR: Duration = Duration::from_secs(3);
 
 /// Maximum time for which the write fence stays engaged although enough replicas are back, if the Sentinels do not
@@ -75,6 +75,50 @@ pub const FENCE_CONFIRMED_FOR: Duration = Duration::from_secs(3);
 ///
 /// A running failover finishes or is aborted within this time ([`FAILOVER_TIMEOUT`]).
 pub const FENCE_ENGAGED_MAX: Duration = Duration::from_secs(10);
+
+// --- Detection and fast failover --------------------------------------------------------------
+
+/// Shortest silence after which Sentinel considers a server down. Without its watcher, a primary that is cut off needs
+/// up to 4 s to stop accepting writes.
+pub const SERVER_DETECTION_MIN: Duration = Duration::from_secs(5);
+
+/// Longest detection time. A longer one would in effect disable automatic failover.
+pub const DETECTION_MAX: Duration = Duration::from_secs(300);
+
+/// Expected duration of a fork for each GiB of memory, until a slower one is seen.
+///
+/// Source: Valkey documentation, `topics/latency.md`: 9 to 23 ms on most systems.
+pub const FORK_PER_GIB: Duration = Duration::from_millis(20);
+
+/// How long a pause of the primary's machine raises its detection time. What causes pauses, such as a backup of the
+/// host, often lasts minutes.
+pub const PAUSE_REMEMBERED: Duration = Duration::from_secs(600);
+
+/// Interval between two heartbeats of a primary. Three fit into the time after which it has lost contact.
+pub const HEARTBEAT_PERIOD: Duration = Duration::from_millis(250);
+
+/// Age of the last proof of contact from which the Sentinels are asked: a heartbeat has had 50 ms without an answer.
+/// That leaves them half a second.
+pub const CONTACT_DOUBTED: Duration = Duration::from_millis(300);
+
+/// Interval at which the contact is checked while a proof is overdue. The write fence is late by at most this time.
+pub const CONTACT_CHECK: Duration = Duration::from_millis(50);
+
+/// Silence of a machine below which a Sentinel still counts as hearing it: two of its pings.
+pub const HEARD_WITHIN: Duration = Duration::from_millis(500);
+
+/// Least time by which a primary loses contact before its detection time is over: [`HEARD_WITHIN`], a check, and the
+/// command that engages the write fence.
+pub const CONTACT_MARGIN: Duration = Duration::from_millis(600);
+
+/// Least time before Sentinel's own election at which a watcher still asks for votes. Two elections at once can split
+/// the votes, and Sentinel then waits for twice [`FAILOVER_TIMEOUT`].
+pub const ELECTION_HEAD_START: Duration = Duration::from_millis(500);
+
+/// Maximum time from a watcher's last check of the silent primary until it announces the new one.
+///
+/// It is a second less than [`FENCE_CONFIRMED_FOR`], for which a returning primary waits if it finds votes.
+pub const PROMOTION_LIMIT: Duration = Duration::from_secs(2);
 
 // --- After a failure -------------------------------------------------------------------------
 

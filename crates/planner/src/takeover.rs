@@ -1,7 +1,7 @@
 //! Which unit takes over from a primary that still works: the one place for this choice.
 //!
 //! Hooks, `storage-detaching`, a shutdown of the machine and the actions `switchover` and `pre-check` all use it. If the
-//! primary is lost, Sentinel chooses instead.
+//! primary is lost, Sentinel or [`crate::fast_failover`] chooses instead.
 
 use super::{
     names::UnitName,

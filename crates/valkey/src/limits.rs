@@ -117,6 +117,12 @@ pub const CHARM_KEYS: &str = "__valkey-operator__:";
 /// Beginning of the names of the channels on which Sentinels announce each other. They believe every message there.
 pub const SENTINEL_CHANNELS: &str = "__sentinel__:";
 
+/// Channel of the primary's heartbeats. It is among [`SENTINEL_CHANNELS`], so that clients cannot publish there.
+pub const HEARTBEAT_CHANNEL: &str = "__sentinel__:heartbeat";
+
+/// Maximum number of heartbeats that are read at once: those of half a minute.
+pub const HEARTBEATS_READ_MAX: usize = 120;
+
 /// Maximum length of the pattern of keys that a related application asks for, in bytes.
 pub const CLIENT_RESOURCE_MAX_BYTES: usize = 200;
 
@@ -135,6 +141,14 @@ pub const SWITCHOVER_PAUSE_LIMIT: Duration = Duration::from_secs(3);
 /// A busy target is behind by what arrives within a second or two. One that needs longer would not be in sync within
 /// [`SWITCHOVER_PAUSE_LIMIT`] either.
 pub const SWITCHOVER_SYNC_LIMIT: Duration = Duration::from_secs(10);
+
+/// How far a target may be behind before a switchover slows writes down, in bytes. A replica on a busy machine applies
+/// that within about 100 ms.
+pub const SWITCHOVER_BEHIND_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Length of each pause with which a switchover slows writes down: well below the timeouts of clients, and longer than
+/// a replica needs for the writes between two pauses.
+pub const SWITCHOVER_BRAKE: Duration = Duration::from_millis(250);
 
 /// Interval at which a switchover polls the servers. A switchover takes about 10 ms.
 pub const SWITCHOVER_POLL: Duration = Duration::from_millis(1);
@@ -214,13 +228,19 @@ pub const RESET_PROOF_LIMIT: Duration = Duration::from_secs(60);
 /// Interval at which the charm polls a Sentinel that rediscovers its members, which takes about a second.
 pub const MEMBERSHIP_POLL: Duration = Duration::from_millis(50);
 
-/// Default for how long a primary must be silent before Sentinel considers it down.
+/// Default and minimum for how long a server must be silent before Sentinel considers it down.
 ///
-/// Measured: clients can write again about 6.3 s after a crash. A switchover does not depend on this time.
+/// Measured: clients can write again about 6.3 s after it froze. A switchover does not depend on this time.
 pub const DETECTION_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Shortest detection time. A primary that was cut off needs up to 3 s to stop accepting writes.
-pub const DETECTION_MIN: Duration = Duration::from_secs(4);
+/// Default and minimum for how long the primary's whole machine must be silent before it is replaced. Its watcher
+/// needs up to a second to stop writes, and more on a busy machine.
+pub const DETECTION_MIN: Duration = Duration::from_secs(2);
+
+/// How long before Sentinel would consider it down a server reports a running script, so that the watcher can end it.
+///
+/// With the default detection time, a script then has 2 s, and ends before the watcher engages the write fence.
+pub const SCRIPT_MARGIN: Duration = Duration::from_secs(3);
 
 /// Longest detection time. A longer one would in effect disable automatic failover.
 pub const DETECTION_MAX: Duration = Duration::from_secs(300);

@@ -81,6 +81,8 @@ pub struct PrimaryView {
     pub role_reported_for_ms: u64,
     /// Milliseconds of silence after which the primary counts as down.
     pub down_after_ms: u64,
+    /// Milliseconds for which the primary has not answered; 0 if no answer is outstanding.
+    pub silence_ms: u64,
     /// Failover timeout in milliseconds.
     pub failover_timeout_ms: u64,
     /// Number of replicas that are reconfigured at the same time after a failover.
@@ -132,6 +134,8 @@ pub struct SentinelPeer {
     pub voted_epoch: u64,
     /// Milliseconds since its last hello message.
     pub last_hello_ms: u64,
+    /// Milliseconds for which it has not answered; 0 if no answer is outstanding.
+    pub silence_ms: u64,
 }
 
 /// The vote of a Sentinel in an epoch.
@@ -167,6 +171,18 @@ impl Fields<'_> {
         Endpoint::reported(self.get(host)?, self.get(port)?.parse().ok()?).ok()
     }
 
+    /// Returns the silence as Sentinel counts it: from the oldest ping without an answer, or from the last answer if it
+    /// cannot send a ping.
+    fn silence_ms(&self) -> u64 {
+        let is_disconnected = self
+            .get("flags")
+            .is_some_and(|it| it.contains("disconnected"));
+        match self.number("last-ping-sent") {
+            0 if is_disconnected => self.number("last-ok-ping-reply"),
+            unanswered => unanswered,
+        }
+    }
+
     fn flags(&self) -> Flags {
         self.get("flags").map_or_else(Flags::default, Flags::parse)
     }
@@ -195,6 +211,7 @@ impl PrimaryView {
             role_reported: fields.text("role-reported"),
             role_reported_for_ms: fields.number("role-reported-time"),
             down_after_ms: fields.number("down-after-milliseconds"),
+            silence_ms: fields.silence_ms(),
             failover_timeout_ms: fields.number("failover-timeout"),
             parallel_syncs: fields.number("parallel-syncs"),
             info_age_ms: fields.number("info-refresh"),
@@ -286,6 +303,7 @@ impl SentinelPeer {
             flags: fields.flags(),
             voted_epoch: fields.number("voted-leader-epoch"),
             last_hello_ms: fields.number("last-hello-message"),
+            silence_ms: fields.silence_ms(),
         })
     }
 

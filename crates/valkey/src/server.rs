@@ -72,7 +72,14 @@ impl ServerClient {
     /// Any [`ValkeyError`]; [`ValkeyError::Shape`] if the reply has no role.
     pub async fn info(&self) -> Result<ServerInfo, ValkeyError> {
         let mut info = cmd("INFO");
-        info.arg(&["server", "clients", "memory", "persistence", "replication"]);
+        info.arg(&[
+            "server",
+            "clients",
+            "memory",
+            "persistence",
+            "stats",
+            "replication",
+        ]);
         self.read_info(&info).await
     }
 
@@ -266,6 +273,26 @@ impl ServerClient {
             .ask_number("WAIT", &wait, within + COMMAND_TIMEOUT)
             .await?;
         Ok(u64::try_from(seen).unwrap_or(0))
+    }
+
+    /// Ends the script or function that keeps the server busy.
+    ///
+    /// # Errors
+    ///
+    /// [`ValkeyError::Refused`] if none runs, or if it has written.
+    pub async fn kill_script(&self) -> Result<(), ValkeyError> {
+        match self
+            .connection
+            .ask("SCRIPT KILL", cmd("SCRIPT").arg("KILL"))
+            .await
+        {
+            Err(err) if err.is_busy() => self
+                .connection
+                .ask("FUNCTION KILL", cmd("FUNCTION").arg("KILL"))
+                .await
+                .map(drop),
+            other => other.map(drop),
+        }
     }
 
     /// Applies an ACL file to the running server without closing connections.

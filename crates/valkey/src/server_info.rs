@@ -74,6 +74,8 @@ pub struct ServerInfo {
     pub max_memory_bytes: u64,
     /// Size of the backlog for partial resynchronisations, in bytes.
     pub backlog_bytes: u64,
+    /// Duration of the latest fork in microseconds; 0 if there was none.
+    pub latest_fork_us: u64,
 }
 
 /// A replica's link to its primary.
@@ -288,6 +290,7 @@ impl ServerInfo {
             used_memory_bytes: number("used_memory").unwrap_or(0),
             max_memory_bytes: number("maxmemory").unwrap_or(0),
             backlog_bytes: number("repl_backlog_size").unwrap_or(0),
+            latest_fork_us: number("latest_fork_usec").unwrap_or(0),
         })
     }
 

@@ -56,6 +56,7 @@ pub trait Network {
     /// Returns the next message that the Sentinel at `to` published since `heard`, as channel and payload, and counts it.
     ///
     /// `heard` begins with `None`: what was published before is lost to a new subscriber.
+    /// For a server, this returns the latest heartbeat, of which [`Network::news`] does not tell.
     ///
     /// # Errors
     ///

@@ -174,6 +174,12 @@ impl Layout {
         self.run.join("watch.json")
     }
 
+    /// Returns the file in which the watcher records the detection times that the primary asks for.
+    #[must_use]
+    pub fn detection(&self) -> PathBuf {
+        self.run.join("detection")
+    }
+
     /// Returns the file in which the watcher records when the server became the primary.
     #[must_use]
     pub fn promotion(&self) -> PathBuf {

@@ -101,6 +101,8 @@ pub struct Cluster {
     pub(super) timings: Timings,
     /// How much longer a full copy takes that begins now.
     pub(super) copy_takes: Millis,
+    /// How long the latest fork of every server took.
+    pub(super) fork_took: Millis,
     pub(super) now: Millis,
     pub(super) random: fastrand::Rng,
     pub(super) names: Vec<String>,
@@ -134,6 +136,7 @@ impl Cluster {
         Self {
             timings,
             copy_takes: 0,
+            fork_took: 0,
             now: 0,
             random: fastrand::Rng::with_seed(seed),
             names: Vec::new(),
@@ -496,6 +499,11 @@ impl Cluster {
     /// Makes every full copy that begins from now on take this much longer; 0 ends that.
     pub fn slow_copies(&mut self, longer: Millis) {
         self.copy_takes = longer;
+    }
+
+    /// Makes every server report that its latest fork took this long.
+    pub const fn report_forks(&mut self, took: Millis) {
+        self.fork_took = took;
     }
 
     /// Returns who answers at an address for a server.

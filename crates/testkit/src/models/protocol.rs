@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use redis::Value;
 use valkey::Endpoint;
-use valkey::limits::SENTINEL_PORT;
+use valkey::limits::{HEARTBEAT_CHANNEL, SENTINEL_PORT};
 use valkey::simulation::{Closed, Reply};
 
 use super::api::{Failure, Millis};
@@ -108,6 +108,8 @@ pub fn late_reply(cluster: &mut Cluster, number: u64) -> Option<Reply> {
 
 /// Returns the next message that a Sentinel published since `heard`; see [`valkey::simulation::Network::next_message`].
 ///
+/// For a server, it returns the latest heartbeat.
+///
 /// # Errors
 ///
 /// [`Closed`] once the process that was listened to has ended.
@@ -128,6 +130,17 @@ pub fn next_message(
     };
     let process = cluster.process_at(host, to).ok_or(Closed)?;
     let process = u64::try_from(process).unwrap_or_default();
+    if to.port() != SENTINEL_PORT {
+        let (count, text) = &cluster.hosts[host].server.heartbeat;
+        let latest = process << 32 | u64::from(*count);
+        return match heard.replace(latest) {
+            Some(before) if before >> 32 != process => Err(Closed),
+            Some(before) if before != latest => {
+                Ok(Some((HEARTBEAT_CHANNEL.to_owned(), text.clone())))
+            }
+            _ => Ok(None),
+        };
+    }
     let place = |number: usize| process << 32 | u64::try_from(number).unwrap_or_default();
     let Some(before) = *heard else {
         *heard = Some(place(cluster.hosts[host].said_in_all));

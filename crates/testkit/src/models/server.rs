@@ -75,6 +75,8 @@ pub struct Server {
     pub log_busy_until: Millis,
     /// Replicas that went on where they were, and copies that it gave, since its start.
     pub gave: (u64, u64),
+    /// How many heartbeats it has received, and the last one.
+    pub heartbeat: (u32, String),
     /// When something may happen by itself.
     pub wake: Millis,
 }
@@ -240,6 +242,7 @@ impl Server {
             pinged_at: 0,
             log_busy_until: 0,
             gave: (0, 0),
+            heartbeat: (0, String::new()),
             wake: Millis::MAX,
         }
     }

@@ -3,8 +3,9 @@
 /// Settings that the charm asks for or changes, with what Valkey 8.0.1 has by default.
 ///
 /// Those that the models live by are kept where they matter: see [`super::server::Server`].
-const DEFAULTS: [(&str, &str); 15] = [
+const DEFAULTS: [(&str, &str); 16] = [
     ("aof-timestamp-enabled", "no"),
+    ("busy-reply-threshold", "5000"),
     ("databases", "16"),
     ("io-threads", "1"),
     ("loglevel", "notice"),

@@ -45,6 +45,8 @@ pub struct Options {
     pub persistence: Persistence,
     /// How long a primary must be silent before Sentinel considers it down.
     pub detection: Duration,
+    /// How long the primary's whole machine must be silent before a replica's watcher replaces it.
+    pub machine_detection: Duration,
     /// Maximum number of client connections.
     pub max_clients: u32,
     /// Number of I/O threads. A change requires a restart.
@@ -74,6 +76,7 @@ impl Default for Options {
             eviction: EvictionPolicy::NoEviction,
             persistence: Persistence::Aof,
             detection: DETECTION_DEFAULT,
+            machine_detection: DETECTION_MIN,
             max_clients: 10_000,
             io_threads: 1,
             databases: 16,
@@ -116,7 +119,10 @@ impl Options {
             max_memory: read.text("maxmemory")?.unwrap_or(defaults.max_memory),
             eviction: read.text("maxmemory-policy")?.unwrap_or(defaults.eviction),
             persistence: read.text("persistence")?.unwrap_or(defaults.persistence),
-            detection: detection.map_or(defaults.detection, Duration::from_secs),
+            detection: detection.map_or(defaults.detection, |it| {
+                Duration::from_secs(it).max(DETECTION_DEFAULT)
+            }),
+            machine_detection: detection.map_or(defaults.machine_detection, Duration::from_secs),
             max_clients: read
                 .number("maxclients", 10..=1_000_000)?
                 .and_then(|n| u32::try_from(n).ok())
@@ -454,7 +460,7 @@ mod tests {
             ("maxmemory", json!("1gb\nrequirepass x")),
             ("maxmemory-policy", json!("lru\nsave")),
             ("persistence", json!("yes")),
-            ("failure-detection-seconds", json!(3)),
+            ("failure-detection-seconds", json!(1)),
             ("failure-detection-seconds", json!(-5)),
             ("maxclients", json!(0)),
             ("io-threads", json!(129)),

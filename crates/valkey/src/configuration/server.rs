@@ -7,7 +7,7 @@ use super::{InvalidSetting, Lines, Options, Persistence, max_lag_seconds};
 use crate::limits::{
     CLIENTS_MEMORY_MIN_BYTES, CLIENTS_RESERVED, REPL_BACKLOG_DEFAULT_MAX_BYTES,
     REPL_BACKLOG_DEFAULT_MIN_BYTES, REPL_BACKLOG_MIN_BYTES, REPL_PING_PERIOD, REPL_TIMEOUT,
-    REPLICA_BUFFER_MIN_BYTES, REPLICA_BUFFER_SOFT_FOR, SERVER_PORT, SERVER_TLS_PORT,
+    REPLICA_BUFFER_MIN_BYTES, REPLICA_BUFFER_SOFT_FOR, SCRIPT_MARGIN, SERVER_PORT, SERVER_TLS_PORT,
     SHUTDOWN_REPLICA_WAIT,
 };
 use crate::{Endpoint, InternalUser, Password, Version};
@@ -302,6 +302,14 @@ impl ServerSettings {
             ("maxmemory-clients", self.clients_memory_bytes().to_string()),
             ("repl-backlog-size", self.backlog_bytes().to_string()),
             ("loglevel", options.log_level.to_string()),
+            (
+                "busy-reply-threshold",
+                options
+                    .detection
+                    .saturating_sub(SCRIPT_MARGIN)
+                    .as_millis()
+                    .to_string(),
+            ),
             (
                 "min-replicas-to-write",
                 self.min_replicas_to_write.to_string(),

@@ -2,7 +2,7 @@
 //!
 //! A switchover has these steps:
 //!
-//! 1. Check the servers and Sentinels. This changes nothing.
+//! 1. Check the servers and Sentinels, and slow writes down if the target is far behind.
 //! 2. Win the votes of a majority of the Sentinels, so that none of them starts a failover at the same time.
 //! 3. Run `FAILOVER` on the primary. It pauses writes until the target is in sync.
 //! 4. Publish the new primary to every Sentinel, with the epoch that was won.
@@ -26,6 +26,7 @@ use tokio::time::Instant;
 pub use record::{
     Phases, SwitchoverError, SwitchoverPath, SwitchoverPlan, SwitchoverRecord, Tally,
 };
+pub use sentinels::random_id;
 
 use crate::limits::{PRIORITY_NEVER, PRIORITY_PROMOTABLE};
 use crate::server_info::FailoverState;

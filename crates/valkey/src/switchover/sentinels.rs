@@ -281,7 +281,11 @@ fn disagrees(member: &Member, reason: String) -> SwitchoverError {
 }
 
 /// Generates an id in the format of servers and Sentinels: 40 hexadecimal digits.
-fn random_id() -> Result<String, SwitchoverError> {
+///
+/// # Errors
+///
+/// [`SwitchoverError::Random`] if the system has no random numbers.
+pub fn random_id() -> Result<String, SwitchoverError> {
     let mut random = [0_u8; 20];
     crate::random::fill(&mut random).map_err(|err| SwitchoverError::Random(err.to_string()))?;
     Ok(hexadecimal(&random))

@@ -322,6 +322,7 @@ impl Cluster {
             (true, false) => "s_down,sentinel,disconnected",
         };
         pairs.text("flags", flags);
+        add_pings(&mut pairs, &peer.line, now);
         pairs.count("last-hello-message", now - peer.heard);
         pairs.count("voted-leader-epoch", peer.leader_epoch);
         pairs.reply()
@@ -332,9 +333,15 @@ fn add_ages(pairs: &mut Pairs, instance: &Instance, now: Millis) {
     if instance.down {
         pairs.count("s-down-time", now - instance.down_since);
     }
-    let Line { available, .. } = instance.line;
-    pairs.count("last-ok-ping-reply", now - available);
+    add_pings(pairs, &instance.line, now);
     pairs.count("info-refresh", now - instance.info_at.min(now));
+}
+
+fn add_pings(pairs: &mut Pairs, line: &Line, now: Millis) {
+    if let Some(since) = line.unanswered {
+        pairs.count("last-ping-sent", now - since);
+    }
+    pairs.count("last-ok-ping-reply", now - line.available);
 }
 
 fn len<T>(list: &[T]) -> u64 {

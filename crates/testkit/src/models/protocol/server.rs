@@ -1,15 +1,19 @@
 //! What a valkey-server replies.
 
 use redis::Value;
-use valkey::limits::SERVER_PORT;
+use valkey::limits::{HEARTBEAT_CHANNEL, SERVER_PORT};
 
 use super::super::api::{FailoverState, Failure, Reply, ServerCommand};
 use super::super::cluster::Cluster;
+use super::super::data::Event;
 use super::super::server::{Follow, Host, Link, Server};
 use super::super::settings::Users;
 use super::super::waiting::Wait;
 use super::text::{Pairs, Text, bulk, error};
 use super::{Outcome, number, refusal, text_in, unknown};
+
+/// Bytes that a heartbeat and the request to acknowledge it add to the stream.
+const HEARTBEAT_BYTES: u64 = 98;
 
 impl Cluster {
     /// Carries out a command on a server that works.
@@ -48,6 +52,9 @@ impl Cluster {
             [b"DBSIZE"] => Value::Int(self.keys_of(host).try_into().unwrap_or(i64::MAX)),
             [b"EVAL", script, b"1", _, arguments @ ..] => {
                 return self.lease_script(host, script, arguments);
+            }
+            [b"PUBLISH", channel, text] if *channel == HEARTBEAT_CHANNEL.as_bytes() => {
+                return self.heartbeat(host, text_in(text));
             }
             [b"WAIT", replicas, limit] => {
                 return self.wait_for_replicas(host, number(replicas), number(limit), wait);
@@ -142,6 +149,27 @@ impl Cluster {
             Err(failure) => refusal(&failure),
         };
         Outcome::Reply(value)
+    }
+
+    /// Publishes a heartbeat. Only replicas that are in touch hear it, and they do at once.
+    fn heartbeat(&mut self, host: Host, text: &str) -> Outcome {
+        let server = &self.hosts[host].server;
+        if server.paused_until > self.now || server.failover.is_some() {
+            return Outcome::Waits;
+        }
+        if server.is_primary() && server.backlog_from.is_some() {
+            self.append(host, HEARTBEAT_BYTES, Event::Filler);
+            for index in 0..self.hosts[host].server.attached.len() {
+                let replica = &self.hosts[host].server.attached[index];
+                if replica.online && replica.flows && replica.stream_from <= self.now {
+                    let to = replica.host;
+                    let (count, last) = &mut self.hosts[to].server.heartbeat;
+                    *count += 1;
+                    text.clone_into(last);
+                }
+            }
+        }
+        Outcome::Reply(Value::Int(0))
     }
 
     fn wait_for_replicas(
@@ -255,6 +283,11 @@ impl Cluster {
                     text.add("used_memory:").count(used).end();
                     let limit = server.settings.get("maxmemory").unwrap_or("0");
                     text.add("maxmemory:").add(limit).end();
+                }
+                b"stats" => {
+                    text.add("latest_fork_usec:")
+                        .count(self.fork_took * 1_000)
+                        .end();
                 }
                 b"persistence" => self.info_persistence(host, &mut text),
                 _ => unknown(&[b"INFO", section]),
