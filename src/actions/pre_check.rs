@@ -12,7 +12,7 @@ use planner::{
 use super::{
     answer::Answer,
     probe::Probes,
-    switchover::{busy, choose},
+    switchover::{busy, changing, choose},
     table,
 };
 
@@ -129,7 +129,7 @@ fn remove(seen: &Observation, probes: &Probes) -> Assessment {
         );
         return assessment;
     }
-    assessment.reasons.extend(busy(seen));
+    assessment.reasons.extend(changing(seen));
     // Plan a real departure, as if this unit had the lease.
     let mut departure = seen.clone();
     departure.intent = Intent::Leave;

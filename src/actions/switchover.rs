@@ -9,7 +9,9 @@ use crate::{
     context::Context,
     history,
     integrations::peers,
-    limits::{POLL_MAX, POLL_MIN, SWITCHOVER_READY_LIMIT, SWITCHOVER_SETTLE_LIMIT},
+    limits::{
+        POLL_MAX, POLL_MIN, SWITCHOVER_BUSY_LIMIT, SWITCHOVER_READY_LIMIT, SWITCHOVER_SETTLE_LIMIT,
+    },
     observe,
 };
 use juju::hook_tools::LogLevel;
@@ -78,13 +80,25 @@ impl Outcome {
     }
 }
 
-/// Returns which operation is in progress, if any. The roles must not change during it.
+/// Returns which operation is in progress, if any. A restart has to wait for it.
 #[must_use]
 pub fn busy(seen: &Observation) -> Option<String> {
+    operation(seen, seen.lock_holder())
+}
+
+/// Returns which operation forbids a change of the roles or of the members, if any.
+///
+/// The first copy of a joining unit does not: it can take hours, and nothing depends on that unit yet.
+#[must_use]
+pub fn changing(seen: &Observation) -> Option<String> {
+    operation(seen, seen.lock_holder().filter(|it| !seen.is_copying(it)))
+}
+
+fn operation(seen: &Observation, lock_holder: Option<&UnitName>) -> Option<String> {
     if seen.failing_over() {
         return Some("a failover is in progress; try again when it has finished".to_owned());
     }
-    if let Some(holder) = seen.lock_holder() {
+    if let Some(holder) = lock_holder {
         let wants = seen.units.get(holder).and_then(|unit| unit.data.lock.wants);
         let what = match wants {
             Some(LockPurpose::Restart) => "is restarting",
@@ -137,7 +151,7 @@ pub fn choose(
     if target == Some(&from) {
         return Err(vec![format!("{from} is the primary already")]);
     }
-    let mut reasons: Vec<String> = busy(seen).into_iter().collect();
+    let mut reasons: Vec<String> = changing(seen).into_iter().collect();
     let to = match target {
         Some(target) => seen
             .can_take_over(target, &from)
@@ -250,22 +264,32 @@ pub async fn run(ctx: &mut Context, target: Option<&UnitName>) -> anyhow::Result
     Answer::new(render(&outcome), &outcome)
 }
 
-/// Observes and chooses the next primary. Waits a moment if the primary has only not heard from a replica yet.
+/// Observes and chooses the next primary. Waits a moment if the primary is only busy, or has not heard from a replica
+/// yet.
 async fn observe_and_choose(
     ctx: &Context,
     target: Option<&UnitName>,
 ) -> (Observation, Result<Choice, Vec<String>>) {
-    let end = Instant::now() + SWITCHOVER_READY_LIMIT;
+    let begun = Instant::now();
     loop {
         let seen = observe::observe(ctx, Intent::Observe).await;
         let probes = probe(ctx, &seen).await;
         let choice = choose(&seen, &probes, target);
-        let waits = choice.is_err() && is_ready_soon(&seen, target);
-        if !waits || Instant::now() + POLL_MAX >= end {
+        let next = begun.elapsed() + POLL_MAX;
+        let waits = next < SWITCHOVER_READY_LIMIT && is_ready_soon(&seen, target)
+            || next < SWITCHOVER_BUSY_LIMIT && is_primary_only_busy(&seen);
+        if choice.is_ok() || !waits {
             return (seen, choice);
         }
         tokio::time::sleep(POLL_MAX).await;
     }
+}
+
+/// Returns whether the primary did not answer in time, although its own Sentinel hears it.
+fn is_primary_only_busy(seen: &Observation) -> bool {
+    seen.primary_or_named().is_some_and(|unit| {
+        seen.server(&unit).is_none() && seen.monitor(&unit).is_some_and(|it| !it.down)
+    })
 }
 
 /// Returns whether a replica could take over, but the primary does not know yet that it is in sync.

@@ -298,3 +298,32 @@ fn removing_the_application_ends_all_its_processes() {
     let left: Vec<i32> = processes.into_iter().filter(ours).collect();
     assert!(left.is_empty(), "processes were left behind: {left:?}");
 }
+
+#[test]
+fn a_switchover_does_not_wait_for_the_first_copy_of_a_joining_unit() {
+    let model = Model::deployed(2);
+    let old = model.settled(2, A_UNIT).primary;
+    testkit::load::fill(&model, old.address, 1, 1);
+    // A copy from this server takes a quarter of an hour.
+    let slow = ["CONFIG", "SET", "rdb-key-save-delay", "900000"];
+    model.server(old.address).unwrap().call(&slow).unwrap();
+    let writers = Writers::start_usual(&model);
+    model.add_units(1);
+    model.wait_until("only the copy is running", A_UNIT, || {
+        let info = model.replication(old.address).unwrap_or_default();
+        if !info.contains("state=wait_bgsave") {
+            return Err(info);
+        }
+        let checked = model.run(&old.name, "pre-check", &[]).all();
+        checked
+            .contains("SAFE: switchover")
+            .then_some(())
+            .ok_or(checked)
+    });
+    model.switch_over(None);
+    let fast = ["CONFIG", "SET", "rdb-key-save-delay", "0"];
+    model.server(old.address).unwrap().call(&fast).unwrap();
+    let new = model.settled(3, A_UNIT * 2).primary;
+    assert_ne!(new.name, old.name);
+    writers.expect_nothing_lost(&model, &new);
+}

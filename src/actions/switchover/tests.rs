@@ -129,3 +129,12 @@ fn a_primary_that_cannot_write_to_disk_can_switch_over() {
         "valkey/0 to valkey/1"
     );
 }
+
+#[test]
+fn a_switchover_asks_a_busy_primary_again_but_not_a_lost_one() {
+    let mut busy = seen("me=1 0:P 1:R 2:R");
+    assert!(!is_primary_only_busy(&busy));
+    busy.servers.remove(&UnitName::new("valkey/0"));
+    assert!(is_primary_only_busy(&busy));
+    assert!(!is_primary_only_busy(&seen("me=1 names=0 0:X 1:R 2:R")));
+}
