@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
     hooks,
@@ -160,20 +161,24 @@ fn under_load(model: &Model, primary: &Unit, replica: &Unit, mib: usize) {
     row("during a backup", &|| {
         finish(model, replica, "create-backup")
     });
-    row("between", &wait);
+    row("after", &wait);
     model.configure(&[("backup-log-seconds", "60")]);
     let begun = stores::time_at(stores::now().as_secs());
     list_until(model, &replica.name, |it| {
         it["windows"][0]["until"].as_str() > Some(&begun)
     });
-    row("while the log is shipped", &wait);
+    // In turns, because the machine's speed drifts. The service also ships what was written while it was frozen.
+    for _ in 0..4 {
+        hooks::signal(service(primary), Signal::STOP);
+        row("while the log is not shipped", &wait);
+        hooks::signal(service(primary), Signal::CONT);
+        row("while the log is shipped", &wait);
+    }
     println!(
         "| peak memory of the primary's service | {} MiB |",
         peak_mib(model, primary)
     );
     model.configure(&[("backup-log-seconds", "0")]);
-    wait();
-    row("after", &wait);
     let (lost, all) = load.lost();
     println!("| lost | {lost} of {all} writes |");
     assert_eq!(lost, 0);

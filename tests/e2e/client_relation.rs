@@ -213,7 +213,12 @@ fn applications_get_users_of_their_own_and_follow_the_primary() {
     model.juju(&["remove-relation", "web:valkey", "valkey:valkey-client"]);
     wait_until(&model, &[&failed_over], false);
     wait_until(&model, &[&old], true);
-    assert_eq!(password_in_secret(&model, &old.user), old.password);
+    assert_eq!(
+        password_in_secret(&model, &old.user),
+        old.password,
+        "{}",
+        model.juju(&["debug-log", "-n", "3000"])
+    );
     given(&model, "old").unwrap().primary().unwrap();
 }
 

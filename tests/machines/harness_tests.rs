@@ -103,7 +103,12 @@ fn a_test_machine_runs_hooks_reboots_and_is_removed_completely() {
     });
     wait_for_message(&model, "10.78.0.77");
     let after = machines.on(UNIT, "cat /var/lib/counter/hooks");
-    assert_eq!(after.strip_prefix(&hooks), Some("start\nconfig-changed\n"));
+    // The leadership expires during a slow reboot.
+    let new = after.strip_prefix(&hooks).unwrap();
+    assert_eq!(
+        new.replace("leader-elected\n", ""),
+        "start\nconfig-changed\n"
+    );
 
     // A power cut stops nothing in order.
     model.handle(&["reboot", UNIT]);
