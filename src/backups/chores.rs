@@ -12,10 +12,10 @@ use tracing::{debug, info, warn};
 
 use super::{
     create, drill,
-    service::{Worker, text_of},
+    service::{Setup, Worker, text_of},
 };
 use crate::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, BACKUP_RETRY_MAX, BACKUP_SURVEY_PERIOD};
-use backup::{Backup, Occasion, limits::UPLOAD_ABANDONED};
+use backup::{Backup, Catalog, Occasion, StoreError, limits::UPLOAD_ABANDONED};
 use valkey::import::DataClient;
 use workload::{Scratch, machine::now};
 
@@ -50,10 +50,6 @@ pub(super) async fn run(worker: &Worker, since: Timestamp) {
 /// Does what is due, and returns the pause until the next round.
 async fn round(worker: &Worker, since: Timestamp) -> anyhow::Result<Duration> {
     clear_primary(worker).await;
-    // No failure keeps the rest from being done: the credentials may not allow deletions, or the bucket may be full.
-    let mut result = abort_uploads(worker)
-        .await
-        .context("cannot abort an upload");
     let survey = async || {
         let (setup, catalog) = worker.survey().await?;
         let policy = &setup.settings.policy;
@@ -63,10 +59,15 @@ async fn round(worker: &Worker, since: Timestamp) -> anyhow::Result<Duration> {
     };
     let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now());
     let (mut due, mut setup, mut catalog) = survey().await?;
-    if create::sources(worker)
-        .await
-        .is_ok_and(|it| it.first() == Some(&setup.address))
-    {
+    let aborted = abort_uploads(&setup, &catalog).await;
+    if aborted != Ok(0) {
+        (due, setup, catalog) = survey().await?;
+    }
+    // No failure keeps the rest from being done: the credentials may not allow deletions, or the bucket may be full.
+    let mut result = aborted.map(drop).context("cannot abort an upload");
+    if worker.primary().await.is_ok_and(|(primary, info)| {
+        create::sources(&primary, &info).first() == Some(&setup.address)
+    }) {
         let is_under_way = |it: &Backup| {
             it.bytes.is_none()
                 && it.facts.source == setup.settings.policy.source
@@ -110,17 +111,19 @@ async fn round(worker: &Worker, since: Timestamp) -> anyhow::Result<Duration> {
 }
 
 /// Aborts the uploads of this unit, which must not be making a backup, and those that other units have abandoned.
-pub(super) async fn abort_uploads(worker: &Worker) -> anyhow::Result<()> {
-    let (setup, catalog) = worker.survey().await?;
+/// Returns their number.
+pub(super) async fn abort_uploads(setup: &Setup, catalog: &Catalog) -> Result<usize, StoreError> {
+    let mut aborted = 0;
     for backup in catalog.backups.iter().filter(|it| it.bytes.is_none()) {
         let is_own =
             backup.facts.source == setup.settings.policy.source && backup.facts.unit == setup.unit;
         if is_own || backup.facts.touched < now() - UPLOAD_ABANDONED {
             backup.delete(&setup.store).await?;
             info!(id = %backup.id, "Aborted an unfinished backup");
+            aborted += 1;
         }
     }
-    Ok(())
+    Ok(aborted)
 }
 
 /// Deletes the copy of an interrupted restore, whose unit may be lost.

@@ -18,27 +18,26 @@ use valkey::{
 use workload::machine::now;
 
 /// Returns the hosts that may give a snapshot, sorted: the replicas in sync, or the primary if it has none at all.
-pub(super) async fn sources(worker: &Worker) -> anyhow::Result<Vec<String>> {
-    let (primary, info) = worker.primary().await?;
+pub(super) fn sources(primary: &ServerClient, info: &ServerInfo) -> Vec<String> {
     let replicas = info.replicas.iter().filter(|it| it.is_streaming());
     if info.replicas.is_empty() {
-        return Ok(vec![primary.endpoint().host().to_owned()]);
+        return vec![primary.endpoint().host().to_owned()];
     }
     let in_sync = replicas.filter(|it| it.lag_s <= BACKUP_REPLICA_LAG_MAX.as_secs());
     let mut hosts: Vec<_> = in_sync.map(|it| it.address.host().to_owned()).collect();
     hosts.sort();
-    Ok(hosts)
+    hosts
 }
 
 /// Chooses the server, the local one if possible, and waits until it has every write that was acknowledged before.
 async fn source(worker: &Worker, occasion: Occasion) -> anyhow::Result<(ServerClient, ServerInfo)> {
-    let (_, primary) = worker.primary().await?;
+    let (client, primary) = worker.primary().await?;
     // It may have been replaced. Its backup would count as the newest.
     ensure!(
         leads(&primary) || occasion != Occasion::Scheduled,
         "the primary has lost its replicas"
     );
-    let hosts = sources(worker).await?;
+    let hosts = sources(&client, &primary);
     let host = hosts
         .iter()
         .find(|it| **it == worker.setup().address)

@@ -240,7 +240,11 @@ impl Worker {
 
     /// Removes at once what a job has left. What this misses is a chore.
     async fn tidy(&self) {
-        let tidy = async { tokio::join!(chores::abort_uploads(self), chores::clear_primary(self)) };
+        let abort = async {
+            let (setup, catalog) = self.survey().await?;
+            chores::abort_uploads(&setup, &catalog).await
+        };
+        let tidy = async { tokio::join!(abort, chores::clear_primary(self)) };
         let _ = timeout(BACKUP_TIDY_LIMIT, Box::pin(tidy)).await;
     }
 
@@ -293,7 +297,7 @@ impl Worker {
     }
 }
 
-/// Returns whether a server is a primary with the replicas that its write fence demands. One that is cut off has none.
+/// Returns whether a server is a primary that, if it has a write fence, has a replica in sync. One that is cut off has none.
 pub(super) fn leads(info: &ServerInfo) -> bool {
     info.role == Role::Primary && info.loading.is_none() && info.good_replicas != Some(0)
 }

@@ -42,11 +42,10 @@ pub async fn listener(ctx: &Context) -> Option<(String, u16)> {
         // Nothing changes while the relations are unknown.
         None => {
             let workload = ctx.workload.as_ref()?;
-            let file = workload
-                .read(&workload.layout().watch_file())
+            return WatchFile::read(&workload.layout().watch_file())
                 .await
-                .ok()??;
-            return serde_json::from_slice::<WatchFile>(&file).ok()?.metrics;
+                .ok()?
+                .metrics;
         }
     };
     Some((host.to_owned(), METRICS_PORT))

@@ -110,7 +110,7 @@ pub struct Times {
     /// Bytes of an argument that have not arrived yet.
     skip: usize,
     /// Number of bytes so far.
-    pub position: u64,
+    position: u64,
 }
 
 impl Times {

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::aio::MultiplexedConnection;
+use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisResult, Value, cmd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
@@ -283,8 +283,20 @@ async fn first_line(stream: &mut Bounded) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
 }
 
+/// As [`connected`], for subscriptions. The caller renews the allowance as messages arrive.
+pub(super) async fn subscriber(
+    endpoint: &Endpoint,
+    login: &Login,
+) -> Result<(PubSub, Allowance), ValkeyError> {
+    let begin = |stream: Bounded| async move {
+        let allowance = stream.allowance();
+        Ok((PubSub::new(&unnamed(), stream).await?, allowance))
+    };
+    connected(endpoint, login, begin).await
+}
+
 /// Returns what the library has to do on a connection that is logged in: nothing.
-pub(super) fn unnamed() -> RedisConnectionInfo {
+fn unnamed() -> RedisConnectionInfo {
     // One round trip less; the name of a library tells a person nothing here.
     RedisConnectionInfo::default().set_skip_set_lib_name()
 }

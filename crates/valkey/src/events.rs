@@ -4,9 +4,9 @@ use futures::StreamExt as _;
 use redis::aio::PubSub;
 use tokio::time::timeout;
 
-use crate::connection::{Login, connected, unnamed};
+use crate::connection::{Login, subscriber};
 use crate::limits::{COMMAND_TIMEOUT, MONITOR_NAME};
-use crate::stream::{Allowance, Bounded};
+use crate::stream::Allowance;
 use crate::{Endpoint, InternalUser, Password, ValkeyError};
 
 /// Kind of the instance that an event is about.
@@ -162,12 +162,8 @@ impl SentinelEvents {
                 source: Source::Simulated(heard),
             });
         }
-        let begin = |stream: Bounded| async move {
-            let allowance = stream.allowance();
-            Ok((PubSub::new(&unnamed(), stream).await?, allowance))
-        };
         let (mut subscription, allowance) =
-            connected(endpoint, &Login::of(user.name(), password), begin).await?;
+            subscriber(endpoint, &Login::of(user.name(), password)).await?;
         timeout(COMMAND_TIMEOUT, subscription.subscribe(CHANNELS))
             .await
             .map_err(|_| unreachable("no answer to SUBSCRIBE in time"))?

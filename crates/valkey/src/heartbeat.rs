@@ -6,9 +6,9 @@ use futures::{FutureExt as _, StreamExt as _};
 use redis::{aio::PubSub, cmd};
 use tokio::time::timeout;
 
-use crate::connection::{Login, connected, unnamed, word_of};
+use crate::connection::{Login, subscriber, word_of};
 use crate::limits::{COMMAND_TIMEOUT, HEARTBEAT_CHANNEL, HEARTBEATS_READ_MAX};
-use crate::stream::{Allowance, Bounded};
+use crate::stream::Allowance;
 use crate::{Credentials, Endpoint, InternalUser, ServerClient, ValkeyError};
 
 impl ServerClient {
@@ -60,11 +60,7 @@ impl Heartbeats {
         }
         let user = InternalUser::CharmedOperator;
         let login = Login::of(user.name(), credentials.password(user));
-        let begin = |stream: Bounded| async move {
-            let allowance = stream.allowance();
-            Ok((PubSub::new(&unnamed(), stream).await?, allowance))
-        };
-        let (mut subscription, allowance) = Box::pin(connected(endpoint, &login, begin)).await?;
+        let (mut subscription, allowance) = Box::pin(subscriber(endpoint, &login)).await?;
         timeout(COMMAND_TIMEOUT, subscription.subscribe(HEARTBEAT_CHANNEL))
             .await
             .map_err(|_| unsubscribed(endpoint))?

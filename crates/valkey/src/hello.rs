@@ -6,13 +6,11 @@ use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 
 use futures::StreamExt as _;
-use redis::aio::PubSub;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use crate::connection::{Login, connected, unnamed};
+use crate::connection::{Login, subscriber};
 use crate::limits::{COMMAND_TIMEOUT, HELLO_QUIET, HELLO_QUIET_LIMIT, MONITOR_NAME};
-use crate::stream::Bounded;
 use crate::{Endpoint, InternalUser, Password, ValkeyError};
 
 /// Channel of the hello messages.
@@ -72,11 +70,7 @@ pub async fn quiet(
         return Ok(crate::simulation::quiet(server, is_bad).await);
     }
     let login = Login::of(InternalUser::CharmedOperator.name(), password);
-    let listen = |stream: Bounded| async move {
-        let allowance = stream.allowance();
-        Ok((PubSub::new(&unnamed(), stream).await?, allowance))
-    };
-    let (mut hellos, allowance) = connected(server, &login, listen).await?;
+    let (mut hellos, allowance) = subscriber(server, &login).await?;
     let subscribed = timeout(COMMAND_TIMEOUT, hellos.subscribe(HELLO_CHANNEL)).await;
     subscribed
         .map_err(|_| ValkeyError::Timeout {

@@ -282,8 +282,7 @@ impl<'a> Import<'a> {
         for (_, place) in &places {
             target.select(*place).await?;
             let mark = cmd("SET").arg(MARK).arg("copying").to_owned();
-            let marked = target.connection.ask("SET", &mark).await;
-            marked?;
+            target.connection.ask("SET", &mark).await?;
         }
         Ok(Self {
             source,
@@ -454,8 +453,7 @@ impl<'a> Import<'a> {
         for (_, place) in &self.places {
             self.target.select(*place).await?;
             let flush = cmd("FLUSHDB").arg("ASYNC").to_owned();
-            let flushed = self.target.connection.ask("FLUSHDB", &flush).await;
-            flushed?;
+            self.target.connection.ask("FLUSHDB", &flush).await?;
         }
         Ok(())
     }
