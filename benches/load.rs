@@ -1,7 +1,7 @@
 //! Measures an application whose primary is saturated, and prints the rows of `docs/benchmarks.md`.
 //!
 //! ```console
-//! $ cargo bench --bench load -- [PART]… [mib=100] [rounds=5] [seconds=30] [units=3,5]
+//! $ cargo bench --bench load -- [PART]… [mib=100] [rounds=5] [seconds=30] [units=3,5] [values=small,large]
 //! ```
 //!
 //! | part | what it measures |
@@ -27,7 +27,7 @@ use std::{
 use testkit::{
     load::{Load, Shape, fill},
     model::{Model, Unit},
-    oracles,
+    oracles, rescue,
 };
 
 const PARTS: [&str; 4] = ["steady", "switchover", "machine", "growth"];
@@ -44,7 +44,7 @@ struct Bench {
 
 fn main() {
     let (mut mib, mut rounds, mut seconds, mut sizes) = (100, 5, 30, vec![3, 5]);
-    let mut parts = Vec::new();
+    let (mut parts, mut shapes) = (Vec::new(), "small,large".to_owned());
     let number = |text: &str| text.parse::<usize>().expect("a parameter is a number");
     // Cargo adds flags of its own.
     for argument in std::env::args().skip(1).filter(|it| !it.starts_with('-')) {
@@ -53,6 +53,9 @@ fn main() {
             Some(("rounds", value)) => rounds = number(value).max(1),
             Some(("seconds", value)) => seconds = number(value).max(1),
             Some(("units", values)) => sizes = values.split(',').map(number).collect(),
+            Some(("values", value @ ("small" | "large" | "small,large"))) => {
+                value.clone_into(&mut shapes);
+            }
             None if PARTS.contains(&argument.as_str()) => parts.push(argument),
             _ => panic!("unknown argument {argument}; see benches/load.rs"),
         }
@@ -66,8 +69,12 @@ fn main() {
         units: 3,
     };
     fill(&bench.model, bench.primary().address, 2, mib);
-    println!("| what, with {mib} MiB | measured |\n|---|---|");
+    let used = bench.figure(&bench.primary(), "used_memory_human");
+    println!("| what, with {mib} MiB of values in {used} of memory | measured |\n|---|---|");
     for (values, shape) in [("small", Shape::small(mib)), ("large", Shape::large())] {
+        if !shapes.contains(values) {
+            continue;
+        }
         if runs("steady") {
             bench.steady(values, shape.clone(), seconds);
         }
@@ -97,6 +104,19 @@ impl Bench {
         println!("| {} units: {what} | {measured} |", self.units);
     }
 
+    /// Returns a field of a server's `INFO`.
+    fn figure(&self, unit: &Unit, name: &str) -> String {
+        self.model.wait_until("the server answers", SETTLE, || {
+            let server = self.model.server(unit.address);
+            let info = server.and_then(|mut it| it.call(&["INFO"]));
+            let info = info.map_err(|error| error.to_string())?;
+            let text = info.text().unwrap_or_default();
+            let mut lines = text.lines();
+            let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+            Ok(value.expect("the server has this field").to_owned())
+        })
+    }
+
     fn epoch(&self) -> u64 {
         let sentinel = self.model.sentinel(self.primary().address);
         let view = sentinel.and_then(|mut it| it.call(&["SENTINEL", "MASTER", "primary"]));
@@ -124,8 +144,9 @@ impl Bench {
         self.row(
             &format!("{seconds} s of {values} values, with snapshots and rewrites"),
             &format!(
-                "{rate} writes/s, longest gap {} ms, {} elections, {} batches refused, {lost} of {all} lost",
+                "{rate} writes/s, longest gap {} ms, {} forks since the start, {} elections, {} batches refused, {lost} of {all} lost",
                 period.gap.as_millis(),
+                self.figure(&primary, "total_forks"),
                 self.epoch() - epoch,
                 period.refused,
             ),
@@ -134,10 +155,10 @@ impl Bench {
 
     fn switch_over(&self, values: &str, shape: Shape, rounds: usize) {
         let load = Load::start(&self.model, self.primary().address, shape);
-        let (mut gaps, mut refused) = (Vec::new(), 0);
+        let (mut gaps, mut usual, mut refused) = (Vec::new(), Vec::new(), 0);
         for _ in 0..rounds {
             thread::sleep(WARM_UP);
-            load.period(&self.model);
+            usual.push(load.period(&self.model).gap);
             let ended = self.model.run("valkey/leader", "switchover", &[]);
             if !ended.completed() {
                 eprintln!("{}", ended.message);
@@ -149,6 +170,10 @@ impl Bench {
         self.row(
             &format!("write gap of {rounds} switchovers, {values} values"),
             &format!("{}, {refused} refused, {lost} of {all} lost", spread(gaps)),
+        );
+        self.row(
+            "longest gap in the seconds before each of them",
+            &spread(usual),
         );
     }
 
@@ -172,6 +197,10 @@ impl Bench {
             self.model.handle(&["reboot", &old.name]);
             self.primary();
             returns.push(begun.elapsed());
+            // Each round leaves a preserved data set, and all units share one disk.
+            for set in rescue::kept(&rescue::storage(&self.model, &old)) {
+                std::fs::remove_dir_all(set).expect("a preserved data set can be deleted");
+            }
         }
         self.row(
             &format!("write gap of {rounds} losses of the primary's unit"),

@@ -438,3 +438,10 @@ pub const DECLARED_USERS_MAX: usize = 80;
 /// Maximum number of authorities by which a server checks its clients. It reads them all while its clients wait, and the
 /// bundle of all public authorities has about 150.
 pub const CLIENT_AUTHORITIES_MAX: usize = 256;
+
+/// Length of each pause with which the watcher slows writes down. It is well below the timeouts of clients, and as long
+/// as the watcher needs to hear of the effect.
+pub const FLOW_CONTROL_PAUSE: Duration = FROZEN_PERIOD;
+
+/// Shortest time between two warnings about that, so that a long overload does not fill the log.
+pub const FLOW_CONTROL_REPORT: Duration = Duration::from_secs(60);

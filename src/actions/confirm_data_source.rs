@@ -119,7 +119,8 @@ pub fn decide(seen: &Observation, unit: &UnitName, empty: bool) -> Result<Order,
                 "{unit} is still copying the data, so its data is incomplete"
             ));
         }
-        if matches!(seen.consensus(), Consensus::Agreed { .. }) {
+        // Only a start loads files that were skipped.
+        if !server.skipped_files && matches!(seen.consensus(), Consensus::Agreed { .. }) {
             return Ok(Order::Promote(unit.clone()));
         }
     }
@@ -147,6 +148,23 @@ fn other_unit_with_data<'a>(seen: &'a Observation, unit: &UnitName) -> Option<&'
 
 /// Checks that `unit` has data, or that `empty` is set and no unit has any.
 fn check_data(seen: &Observation, unit: &UnitName, empty: bool) -> Result<(), String> {
+    if seen.lacks_data(unit)
+        && seen
+            .server(unit)
+            .is_some_and(|server| !server.skipped_files)
+    {
+        let has_some = |other: &&UnitName| {
+            seen.server(other)
+                .is_some_and(|it| it.keys > 0 || it.skipped_files || it.loading.is_some())
+        };
+        return match seen.units.keys().find(has_some) {
+            Some(other) => Err(format!("{unit} has no data, but {other} has")),
+            None if empty => Ok(()),
+            None => Err(format!(
+                "{unit} has no data; only if that of all other units is lost, add `empty=true` to start with an empty database"
+            )),
+        };
+    }
     let holds = |name: &UnitName| {
         let known = seen.units.get(name);
         seen.server(name).is_some_and(|server| server.keys > 0)
@@ -310,6 +328,21 @@ mod tests {
                 "me=2 leader 0:X 1:R 2:R names=0",
                 "valkey/1",
                 "promote valkey/1",
+            ),
+            (
+                "me=2 leader 0:X 1:Roe 2:Ro names=0",
+                "valkey/1",
+                "no: valkey/1 has no data, but valkey/2 has",
+            ),
+            (
+                "me=2 leader 0:X 1:Roe 2:Rs names=0",
+                "valkey/1",
+                "no: valkey/1 has no data; only if that of all other units is lost, add `empty=true` to start with an empty database",
+            ),
+            (
+                "me=2 leader 0:X 1:Rok 2:Rs names=0",
+                "valkey/1",
+                "write: valkey/1 generation 2",
             ),
             // There are too few Sentinels for a promotion, so the unit itself applies the decision.
             (

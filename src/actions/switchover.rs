@@ -83,7 +83,7 @@ impl Outcome {
 /// Returns which operation is in progress, if any. A restart has to wait for it.
 #[must_use]
 pub fn busy(seen: &Observation) -> Option<String> {
-    operation(seen, seen.lock_holder())
+    operation(seen, seen.lock_holder().or(seen.copying().first()))
 }
 
 /// Returns which operation forbids a change of the roles or of the members, if any.

@@ -76,8 +76,8 @@ async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Resu
         Step::StartServer {
             follow,
             min_replicas,
-            from_snapshot,
-        } => processes::start_server(ctx, follow.as_deref(), *min_replicas, *from_snapshot).await,
+            load,
+        } => processes::start_server(ctx, follow.as_deref(), *min_replicas, *load).await,
         Step::StopServer => processes::stop_server(ctx, seen).await,
         Step::StartSentinel {
             monitor,

@@ -16,14 +16,15 @@ use crate::{
     settings, stale_primary,
 };
 use planner::{
-    Intent, Observation,
+    Intent, Load, Observation,
     observation::Seen,
     peer_data::{Identity, UnitState},
 };
 use valkey::{
     Credentials, InternalUser, Role, ValkeyError,
     configuration::{
-        SentinelSettings, StartFrom, epoch_lines, is_sentinels_own, without_passwords, without_tls,
+        SERVE_STALE, SentinelSettings, StartFrom, epoch_lines, is_sentinels_own, without_passwords,
+        without_tls,
     },
     hello::{self, Heard, Hello},
     limits::{EPOCH_MAX, REPLICAS_MAX, SENTINEL_PORT, SERVER_PORT},
@@ -76,9 +77,9 @@ pub(super) async fn start_server(
     ctx: &mut Context,
     follow: Option<&str>,
     min_replicas: usize,
-    from_snapshot: bool,
+    load: Load,
 ) -> anyhow::Result<()> {
-    let launch = prepare_server(ctx, follow, min_replicas, from_snapshot).await?;
+    let launch = prepare_server(ctx, follow, min_replicas, load).await?;
     let workload = workload(ctx)?;
     let mut started = workload.start(Service::Server, &launch).await;
     if let Err(error) = &started
@@ -156,7 +157,7 @@ pub async fn prepare_server(
     ctx: &mut Context,
     follow: Option<&str>,
     min_replicas: usize,
-    from_snapshot: bool,
+    load: Load,
 ) -> anyhow::Result<Launch> {
     let workload = workload(ctx)?;
     let binary = workload.server().await?;
@@ -172,8 +173,16 @@ pub async fn prepare_server(
     // If append-only files are enabled but do not exist yet, the server would ignore the snapshot and start without
     // data.
     let data = workload.data_presence().await?;
-    let snapshot = data.snapshot.is_some() && (from_snapshot || !data.append_only);
-    if snapshot {
+    // A restart plans to load the snapshot before it knows whether the server has saved one.
+    let identity = workload.read_identity::<Identity>().await?;
+    let is_clean = identity
+        .and_then(|it| it.position)
+        .is_some_and(|it| it.clean);
+    if load == Load::Nothing {
+        // The server would load it. After a crash, only the append-only file counts.
+        workload.remove(&layout.snapshot()).await?;
+        settings.start_from = StartFrom::Nothing;
+    } else if data.snapshot.is_some() && (load == Load::Snapshot && is_clean || !data.append_only) {
         settings.start_from = StartFrom::Snapshot;
     }
     let users = kept_users_with(ctx, &credentials, accepted(ctx));
@@ -228,7 +237,7 @@ async fn mark_unclean(workload: &Workload) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for the server's first answer. An error because it is still loading counts as an answer.
+/// Waits for the server's first answer. An error because it has no data yet counts as an answer.
 async fn wait_for_answer(ctx: &Context) -> anyhow::Result<()> {
     let credentials = credentials(ctx)?;
     let deadline = tokio::time::Instant::now() + SERVER_START_LIMIT;
@@ -243,7 +252,12 @@ async fn wait_for_answer(ctx: &Context) -> anyhow::Result<()> {
         };
         match asked.await {
             Ok(()) => return Ok(workload(ctx)?.end_loading().await?),
-            Err(error) if matches!(error.downcast_ref(), Some(ValkeyError::Loading { .. })) => {
+            Err(error)
+                if matches!(
+                    error.downcast_ref(),
+                    Some(ValkeyError::Loading { .. } | ValkeyError::PrimaryDown { .. })
+                ) =>
+            {
                 return Ok(());
             }
             Err(error) => {
@@ -328,16 +342,39 @@ async fn save_and_end(
     let Ok(client) = server_client(&ctx.juju.address, credentials(ctx)?).await else {
         return Ok(false);
     };
-    if let Ok(info) = client.info().await
-        && let Err(error) = stale_primary::settle(workload, &info).await
+    let info = client.info().await.ok();
+    if let Some(info) = &info
+        && let Err(error) = stale_primary::settle(workload, info).await
     {
         warn!(error = format!("{error:#}"), "Cannot unpin an old data set");
+    }
+    let mut log_is_off = false;
+    if let Some(info) = &info {
+        if awaits_first_copy(&client, info).await? {
+            // An empty snapshot would take the place of its files.
+            shut_down(&client, workload, ShutdownSave::NoSave).await?;
+            return Ok(false);
+        }
+        // After a full sync, the server would refuse to exit until it has written all data twice.
+        let aborts = replicated && info.persistence.aof_rewrite_in_progress;
+        if aborts {
+            client.config_set(&[("appendonly", "no")]).await?;
+        }
+        log_is_off = aborts || !info.persistence.aof_enabled && info.loading.is_none();
     }
     let asked_at = machine::now();
     // The offset moves until the server exits. The charm records the one that the server itself saves.
     match shut_down(&client, workload, ShutdownSave::Save).await {
         // The closed connection only shows that the server is gone, not that it has saved.
-        Ok(()) => return Ok(has_saved(workload, asked_at).await),
+        Ok(()) => {
+            let saved = has_saved(workload, asked_at).await;
+            if saved && log_is_off {
+                // It is outdated, and a primary would prefer it to the snapshot.
+                workload.discard_log().await?;
+            }
+            // A server that could not be asked may have been empty.
+            return Ok(saved && info.is_some());
+        }
         Err(error) => {
             warn!(error = %error, "The server did not save and exit");
             // A full disk must not prevent the departure of a unit whose data other units have.
@@ -350,6 +387,22 @@ async fn save_and_end(
         }
     }
     Ok(false)
+}
+
+/// Returns whether the server has skipped its files, and does not have the primary's data yet.
+async fn awaits_first_copy(
+    client: &valkey::ServerClient,
+    info: &valkey::ServerInfo,
+) -> Result<bool, ValkeyError> {
+    if info.role == Role::Primary || info.is_synced_replica() {
+        return Ok(false);
+    }
+    let skipped = client
+        .config_get(&[SERVE_STALE])
+        .await?
+        .values()
+        .any(|it| it == "no");
+    Ok(skipped && (info.loading.is_some() || client.key_count().await? == 0))
 }
 
 /// Asks the server to exit, and waits until it closes the connection or its process is gone.

@@ -16,7 +16,7 @@ use crate::{
 use planner::{Observation, UnitName, numbers::majority, peer_data::BootstrapReason};
 use valkey::{
     Endpoint,
-    configuration::TLS_REPLICATION,
+    configuration::{AFTER_SYNC, TLS_REPLICATION},
     limits::{SENTINEL_PORT, SERVER_PORT},
     switchover::{self, SwitchoverPlan, SwitchoverRecord},
 };
@@ -33,6 +33,14 @@ pub(super) async fn set_promotable(ctx: &Context, promotable: bool) -> anyhow::R
     }
     let priority = if promotable { "100" } else { "0" };
     client.config_set(&[("replica-priority", priority)]).await?;
+    if promotable {
+        // A server that may become the primary has to log its writes, even if no hook runs.
+        for (name, value) in &settings::wanted(ctx).await.runtime {
+            if AFTER_SYNC.contains(&name.as_str()) {
+                client.config_set(&[(name, value)]).await?;
+            }
+        }
+    }
     Ok(())
 }
 
@@ -43,7 +51,12 @@ pub(super) async fn apply_settings(ctx: &Context) -> anyhow::Result<()> {
     let client = server_client(&ctx.juju.address, credentials).await?;
     let names: Vec<&str> = settings.runtime.keys().map(String::as_str).collect();
     let before = client.config_get(&names).await?;
+    let info = client.replication().await?;
+    let has_data = info.link.as_ref().is_none_or(|link| link.up);
     for (name, value) in &settings.runtime {
+        if !has_data && AFTER_SYNC.contains(&name.as_str()) {
+            continue;
+        }
         // A server that was built without TLS does not know its settings.
         if before.get(name).is_none_or(|before| before == value) {
             continue;

@@ -9,7 +9,7 @@ use tracing::info;
 use crate::{
     clients::{sentinel_client, server_client},
     context::{Context, unix_now},
-    limits::{CLOCK_BACK_MIN, PEER_OBSERVE_LIMIT},
+    limits::{CLOCK_BACK_MIN, PEER_OBSERVE_LIMIT, SLOW_TO_LOAD_BYTES},
     peer_tls, settings,
 };
 use planner::{
@@ -22,7 +22,9 @@ use planner::{
 };
 use valkey::{
     Credentials, PrimaryView, ReplicaView, ServerClient, ServerInfo,
-    configuration::TLS_REPLICATION, room::Connections, server_info::Role as ServerRole,
+    configuration::{SERVE_STALE, TLS_REPLICATION},
+    room::Connections,
+    server_info::Role as ServerRole,
 };
 
 use super::machine;
@@ -201,8 +203,8 @@ async fn server(
     let client = server_client(host, credentials).await?;
     let info = client.info().await?;
     let loading = info.loading.is_some();
-    let mut asked = vec!["min-replicas-to-write", "replica-priority"];
-    asked.extend_from_slice(settings);
+    let mut asked = vec!["min-replicas-to-write", "replica-priority", SERVE_STALE];
+    asked.extend(settings.iter().filter(|name| **name != SERVE_STALE));
     // A server that is loading its data only answers `INFO`.
     let mut values: BTreeMap<String, String> = if loading {
         BTreeMap::new()
@@ -219,8 +221,13 @@ async fn server(
     {
         "interrupted".clone_into(tls);
     }
-    let keys = if loading { 0 } else { client.dbsize().await? };
+    let keys = if loading {
+        0
+    } else {
+        client.key_count().await?
+    };
     let mut summary = summary(info, keys);
+    summary.skipped_files = values.get(SERVE_STALE).is_some_and(|it| it == "no");
     summary.min_replicas = min_replicas;
     // `INFO` shows the priority of replicas only, but a primary needs the right one for when it becomes a replica.
     summary.priority = priority.unwrap_or(summary.priority);
@@ -275,6 +282,8 @@ fn summary(info: ServerInfo, keys: u64) -> Server {
             .collect(),
         disk_trouble,
         keys,
+        large: info.used_memory_bytes > SLOW_TO_LOAD_BYTES,
+        skipped_files: false,
         version: info.version.map(|version| version.to_string()),
         full: info.connections.is_some_and(Connections::is_full),
     }

@@ -123,10 +123,10 @@ async fn start(ctx: &mut Context, seen: &Observation, steps: &[Step]) -> anyhow:
         if let Step::StartServer {
             follow,
             min_replicas,
-            from_snapshot,
+            load,
         } = step
         {
-            apply::prepare_server(ctx, follow.as_deref(), *min_replicas, *from_snapshot).await?;
+            apply::prepare_server(ctx, follow.as_deref(), *min_replicas, *load).await?;
         } else {
             apply::step(ctx, seen, step).await?;
         }

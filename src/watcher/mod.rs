@@ -24,6 +24,7 @@
 
 mod fast_failover;
 mod fence;
+mod flow_control;
 mod frozen;
 mod health;
 mod heartbeat;
@@ -120,6 +121,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(heartbeat.record(&workload, &waker)) => {}
         () = fence::guard(&workload, &file.address, &credentials, &server, &heartbeat, &waker, &replaced) => {}
         () = Box::pin(fast_failover::guard(&credentials, &server, &heartbeat)) => {}
+        () = Box::pin(flow_control::guard(server.news())) => {}
         () = scripts::guard(server.news()) => {}
         () = room::guard(Service::Server, &file.address, &credentials, &waker) => {}
         () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}

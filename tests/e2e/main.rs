@@ -22,6 +22,7 @@ mod faults;
 mod frozen_primary;
 mod health;
 mod hooks;
+mod large_data;
 mod lifecycle;
 mod monitoring;
 mod partition;

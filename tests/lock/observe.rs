@@ -132,6 +132,9 @@ fn server(world: &World, viewer: Id, id: Id) -> Seen<Server> {
             .collect(),
         disk_trouble: None,
         keys: 1,
+        skipped_files: false,
+        // Only long copies take time in this model.
+        large: world.ids().any(copies),
         version: None,
         full: false,
     })

@@ -51,6 +51,8 @@ pub fn script(seed: u64) -> Script {
         seed,
         units,
         variant,
+        // Loading and copying that much takes seconds.
+        mib: if rng.u8(0..4) == 0 { 500 } else { 0 },
         faults,
     }
 }

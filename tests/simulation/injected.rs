@@ -434,7 +434,7 @@ fn no_pre_start(seen: &Observation) -> Plan {
         return acts(vec![Step::StartServer {
             follow: None,
             min_replicas: 0,
-            from_snapshot: false,
+            load: planner::Load::Latest,
         }]);
     }
     planner::plan(seen)

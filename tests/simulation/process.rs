@@ -403,6 +403,11 @@ impl workload::simulation::Machine for Process {
                 if let Some(machine) = world.machines.get_mut(&self.unit) {
                     machine.files.remove(path);
                 }
+                if path.ends_with(workload::Layout::SNAPSHOT) {
+                    world.cluster.delete_snapshot(&self.host);
+                } else if path.ends_with(workload::Layout::APPEND_ONLY_DIR) {
+                    world.cluster.delete_log(&self.host);
+                }
             });
         }
     }

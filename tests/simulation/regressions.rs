@@ -645,3 +645,12 @@ fn a_restart_goes_on_when_the_answer_to_the_shutdown_is_lost() {
          110000 start-option 2",
     );
 }
+
+/// A joining unit kept the lock while it waited for a primary, which needed the lock to start.
+#[test]
+fn a_unit_that_is_chosen_during_the_first_copy_of_another_gets_the_lock() {
+    holds(
+        "seed=163 units=3 juju=4.0 mib=500
+         7765 lose-machine 0 675",
+    );
+}

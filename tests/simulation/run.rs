@@ -85,9 +85,13 @@ fn play_here(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Out
 }
 
 async fn live(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Outcome {
+    let timings = Timings {
+        base_bytes: script.mib << 20,
+        ..Timings::charm()
+    };
     let world = World {
         now: 0,
-        cluster: Cluster::new(Timings::charm(), script.seed ^ 0x5eed),
+        cluster: Cluster::new(timings, script.seed ^ 0x5eed),
         juju: Juju::new(script.variant),
         machines: BTreeMap::new(),
         shelf: Vec::new(),

@@ -24,6 +24,8 @@ pub struct Script {
     pub units: u8,
     /// The version of Juju.
     pub variant: Variant,
+    /// Size of the data in MiB, apart from what the clients write.
+    pub mib: u64,
     /// The faults and their times, in order of time.
     pub faults: Vec<(Millis, Fault)>,
 }
@@ -224,8 +226,8 @@ impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "seed={} units={} juju={}",
-            self.seed, self.units, self.variant
+            "seed={} units={} juju={} mib={}",
+            self.seed, self.units, self.variant, self.mib
         )?;
         for (at, fault) in &self.faults {
             writeln!(f, "{at} {fault}")?;
@@ -272,6 +274,7 @@ impl FromStr for Script {
             seed: number("seed")?,
             units: u8::try_from(number("units")?).map_err(|_| "too many units".to_owned())?,
             variant,
+            mib: value("mib").map_or(Ok(0), |_| number("mib"))?,
             faults,
         })
     }

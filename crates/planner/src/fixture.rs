@@ -17,6 +17,8 @@
 //! - `s` its server is stopped
 //! - `z` its Sentinel is stopped
 //! - `e` its data is gone
+//! - `l` its data set is large
+//! - `k` its server has skipped its files
 //! - `o` has no link to its primary
 //! - `n` its server has version 9.1.2 instead of 8.0.1
 //!
@@ -99,6 +101,8 @@ struct Kind {
     empty: bool,
     no_link: bool,
     new: bool,
+    large: bool,
+    skipped: bool,
 }
 
 impl Kind {
@@ -116,6 +120,8 @@ impl Kind {
             empty: has('e') || letter == 'N',
             no_link: has('o'),
             new: has('n'),
+            large: has('l'),
+            skipped: has('k'),
         })
     }
 
@@ -347,7 +353,11 @@ fn server(kind: Kind, primary: Option<u8>, members: &[Kind]) -> Seen<Server> {
         loading: None,
         history: "h".to_owned(),
         earlier: None,
-        offset: 110 - u64::from(kind.number),
+        offset: if kind.empty || kind.skipped {
+            1
+        } else {
+            110 - u64::from(kind.number)
+        },
         priority: if matches!(kind.letter, 'S') || kind.no_link {
             0
         } else {
@@ -356,7 +366,9 @@ fn server(kind: Kind, primary: Option<u8>, members: &[Kind]) -> Seen<Server> {
         min_replicas: u64::try_from(min_replicas_to_write(members.len())).ok(),
         replicas: attached,
         disk_trouble: None,
-        keys: 5,
+        keys: if kind.empty || kind.skipped { 0 } else { 5 },
+        large: kind.large,
+        skipped_files: kind.skipped,
         version: Some(kind.version()),
         full: false,
     })

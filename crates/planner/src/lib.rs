@@ -61,7 +61,7 @@ pub use self::{
     observation::{Intent, Observation},
     peer_values::one_line,
     reason::{Reason, Severity, bytes},
-    step::Step,
+    step::{Load, Step},
     steps::start::foreign_data,
     succession::decided_in,
 };

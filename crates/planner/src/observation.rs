@@ -255,13 +255,27 @@ pub struct Server {
     pub replicas: Vec<Attached>,
     /// Problem with writing its data to disk, if any.
     pub disk_trouble: Option<String>,
-    /// Number of keys.
+    /// Number of keys in all databases.
     pub keys: u64,
+    /// Whether it has so much data that a copy takes seconds or more.
+    #[serde(default)]
+    pub large: bool,
+    /// Whether it was started without loading its files, and has not become promotable since.
+    #[serde(default)]
+    pub skipped_files: bool,
     /// Version, if known.
     pub version: Option<String>,
     /// Whether the clients use all connections that they may.
     #[serde(default)]
     pub full: bool,
+}
+
+impl Server {
+    /// Returns whether it has neither loaded nor received anything. Such a replica reports the offset 1.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.keys == 0 && self.offset <= 1
+    }
 }
 
 /// Role of a server.

@@ -48,8 +48,8 @@ pub enum Step {
         follow: Option<String>,
         /// Value of `min-replicas-to-write`.
         min_replicas: usize,
-        /// Whether to load the snapshot of a clean shutdown, so that replication can resume with a partial sync.
-        from_snapshot: bool,
+        /// Which of its files it loads.
+        load: Load,
     },
     /// Saves the data and stops the local server.
     StopServer,
@@ -126,6 +126,18 @@ pub enum Step {
     },
 }
 
+/// Which of its files a server loads when it starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Load {
+    /// Those with the latest writes: the append-only file if there is one.
+    Latest,
+    /// The snapshot of a clean shutdown, so that replication can resume with a partial sync.
+    Snapshot,
+    /// None: it copies the primary's data. The append-only file stays as it is until the copy is complete.
+    Nothing,
+}
+
 fn join(units: &[UnitName]) -> String {
     units
         .iter()
@@ -163,6 +175,11 @@ impl fmt::Display for Step {
             Self::TakeLease => f.write_str("take the membership lease"),
             Self::ReleaseLease => f.write_str("release the membership lease"),
             Self::PreserveData => f.write_str("preserve the data set"),
+            Self::StartServer {
+                follow: Some(host),
+                load: Load::Nothing,
+                ..
+            } => write!(f, "start the server as an empty replica of {host}"),
             Self::StartServer {
                 follow: Some(host), ..
             } => write!(f, "start the server as a replica of {host}"),

@@ -131,18 +131,20 @@ fn chosen_by_person(seen: &Observation, server: &Server) -> Option<Succession> {
     let serving = seen.serving();
     match &server.role {
         Role::Replica { syncing: None, .. } if serving.is_empty() => {
-            Some(if matches!(seen.consensus(), Consensus::Agreed { .. }) {
-                Succession::Promote {
-                    to: seen.me.clone(),
-                    why,
-                }
-            } else {
-                // A promotion needs votes, a start does not.
-                Succession::Start {
-                    decision: None,
-                    why,
-                }
-            })
+            Some(
+                if !server.skipped_files && matches!(seen.consensus(), Consensus::Agreed { .. }) {
+                    Succession::Promote {
+                        to: seen.me.clone(),
+                        why,
+                    }
+                } else {
+                    // A start needs no votes, and loads the files.
+                    Succession::Start {
+                        decision: None,
+                        why,
+                    }
+                },
+            )
         }
         Role::Primary if serving == [seen.me.clone()] => {
             let unaware = |unit: &UnitName| {
@@ -536,7 +538,8 @@ fn best_copy(seen: &Observation, voters: usize) -> Succession {
             return Succession::Await(Reason::FailingOver);
         }
         // Loading would take longer than promoting a replica, or a replica has newer data.
-        if !is_complete || seen.local.slow_to_load || may_have_more(seen, &to) {
+        let is_current = seen.server(&to).is_some_and(|server| server.priority > 0);
+        if !is_complete || seen.local.slow_to_load && is_current || may_have_more(seen, &to) {
             let why = "a replica has newer data or is ready sooner";
             return Succession::Promote { to, why };
         }

@@ -1303,3 +1303,93 @@ fn an_old_replica_is_upgraded_although_too_few_sentinels_answer() {
         "act: request the rolling-ops lock to restart",
     )]);
 }
+
+#[test]
+fn after_a_crash_large_files_are_loaded_only_if_the_others_may_need_them() {
+    let loads = "act: start the server as a replica of 10.0.0.0";
+    let skips = "act: start the server as an empty replica of 10.0.0.0";
+    check(&[
+        ("me=1 slow 0:P 1:Rs 2:R", skips),
+        ("me=1 slow 0:P 1:Rs", skips),
+        ("me=1 0:P 1:Rs 2:R", loads),
+        ("me=1 slow clean 0:P 1:Rs 2:R", loads),
+        ("me=1 slow 0:P 1:Rs 2:X", loads),
+        ("me=1 slow 0:Ps 1:Rs 2:R", loads),
+    ]);
+    for (case, restarts) in [("2:Ro", true), ("2:Rs", true), ("2:R", false)] {
+        let mut seen = seen(&format!("me=1 names=0 0:X 1:Rok {case}"));
+        assert_eq!(plan(&seen).steps(), [], "{case}");
+        for number in [1, 2] {
+            monitor_of(&mut seen, &unit(number)).down = true;
+        }
+        assert_eq!(
+            plan(&seen).steps() == [Step::StopServer],
+            restarts,
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn an_empty_replica_is_no_copy_whatever_its_record_says() {
+    for (case, best) in [
+        ("me=2 0:X 1:Roe 2:Ro", Some(2)),
+        ("me=2 0:X 1:Roe 2:Rs", None),
+        ("me=2 1:Rok 2:Roe", None),
+        // No member has anything to lose.
+        ("me=0 0:Pse 1:Roe 2:Roe", Some(1)),
+    ] {
+        assert_eq!(seen(case).fullest_replica(), best.map(unit), "{case}");
+    }
+}
+
+#[test]
+fn a_long_first_copy_holds_no_lock_and_delays_only_the_restart_of_its_source() {
+    check(&[
+        (
+            "me=1 lock=1 lease=mine 0:Pl 1:S",
+            "act: release the rolling-ops lock; release the membership lease; wait: syncing from valkey/0: 1 B of 2 B",
+        ),
+        ("me=1 0:Pl 1:S", "wait: syncing from valkey/0: 1 B of 2 B"),
+        (
+            "me=1 0:Pl 1:Jz",
+            "act: request the rolling-ops lock to start",
+        ),
+        (
+            "me=1 old 0:Pl 1:R 2:S",
+            "act: request the rolling-ops lock to restart",
+        ),
+    ]);
+    let mut seen = seen("me=0 old 0:Pl 1:S");
+    assert_eq!(
+        show(&plan(&seen)),
+        "act: request the rolling-ops lock to restart"
+    );
+    server_of(&mut seen, &unit(0)).replicas.push(Attached {
+        host: "10.0.0.1".to_owned(),
+        online: false,
+        offset: 0,
+        lag_s: 0,
+    });
+    assert_eq!(
+        show(&plan(&seen)),
+        "wait: restart pending: valkey/1 is copying the data"
+    );
+}
+
+#[test]
+fn skipped_files_do_not_leave_if_they_may_be_the_last_copy() {
+    let mut seen = seen("me=1 leaving names=0 lease=unknown 0:X 1:Rokd 2:X");
+    monitor_of(&mut seen, &unit(1)).down = true;
+    let plan = show(&plan(&seen));
+    assert!(plan.contains("may have the only copy"), "{plan}");
+}
+
+#[test]
+fn a_slow_start_is_no_reason_to_promote_a_replica_that_may_be_outdated() {
+    let mut seen = seen("me=0 slow 0:Ps 1:Ro 2:Rs");
+    server_of(&mut seen, &unit(1)).history = "reloaded".to_owned();
+    let monitor = monitor_of(&mut seen, &unit(1));
+    (monitor.down, monitor.agreed_down, monitor.down_for_ms) = (true, true, OUTAGE_PATIENCE_MS);
+    assert_eq!(show(&plan(&seen)), "act: start the server as primary");
+}

@@ -143,12 +143,15 @@ pub const SWITCHOVER_PAUSE_LIMIT: Duration = Duration::from_secs(3);
 pub const SWITCHOVER_SYNC_LIMIT: Duration = Duration::from_secs(10);
 
 /// How far a target may be behind before a switchover slows writes down, in bytes. A replica on a busy machine applies
-/// that within about 100 ms.
-pub const SWITCHOVER_BEHIND_BYTES: u64 = 8 * 1024 * 1024;
+/// that within about 10 ms.
+pub const SWITCHOVER_BEHIND_BYTES: u64 = 1024 * 1024;
 
-/// Length of each pause with which a switchover slows writes down: well below the timeouts of clients, and longer than
-/// a replica needs for the writes between two pauses.
-pub const SWITCHOVER_BRAKE: Duration = Duration::from_millis(250);
+/// Length of the first pause with which a switchover slows writes down: about as long as the switchover itself.
+pub const SWITCHOVER_BRAKE_MIN: Duration = Duration::from_millis(15);
+
+/// Longest such pause: well below the timeouts of clients, and longer than a replica needs for the writes between two
+/// pauses, even with values of a megabyte.
+pub const SWITCHOVER_BRAKE_MAX: Duration = Duration::from_millis(240);
 
 /// Interval at which a switchover polls the servers. A switchover takes about 10 ms.
 pub const SWITCHOVER_POLL: Duration = Duration::from_millis(1);

@@ -190,6 +190,19 @@ impl ServerClient {
         self.connection.ask("REPLICAOF", &replicaof).await.map(drop)
     }
 
+    /// Resumes writes if their pause is over. By itself, the server checks that only ten times a second.
+    ///
+    /// Unlike [`ServerClient::client_unpause`], this does not end a longer pause that somebody else relies on.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn end_expired_pause(&self) -> Result<(), ValkeyError> {
+        let mut pause = cmd("CLIENT");
+        pause.arg(&["PAUSE", "0", "WRITE"]);
+        self.connection.ask("CLIENT PAUSE", &pause).await.map(drop)
+    }
+
     /// Pauses writes of all clients for `at_most`. Reads continue.
     ///
     /// # Errors
@@ -449,32 +462,18 @@ impl ServerClient {
         self.connection.ask("CLIENT KILL", &kill).await.map(drop)
     }
 
-    /// Returns the number of keys in database 0.
+    /// Returns the number of keys in all databases.
     ///
     /// # Errors
     ///
     /// Any [`ValkeyError`].
-    pub async fn dbsize(&self) -> Result<u64, ValkeyError> {
-        let size = self
-            .connection
-            .ask_number("DBSIZE", &cmd("DBSIZE"), COMMAND_TIMEOUT)
-            .await?;
-        Ok(u64::try_from(size).unwrap_or(0))
-    }
-
-    /// Returns whether all databases are empty, according to `INFO keyspace`.
-    ///
-    /// # Errors
-    ///
-    /// Any [`ValkeyError`].
-    pub async fn is_empty(&self) -> Result<bool, ValkeyError> {
+    pub async fn key_count(&self) -> Result<u64, ValkeyError> {
         let text = self
             .connection
             .ask_text("INFO", cmd("INFO").arg("keyspace"))
             .await?;
-        Ok(!text
-            .lines()
-            .any(|line| line.starts_with("db") && line.contains("keys=")))
+        let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse().ok();
+        Ok(text.lines().filter_map(keys).fold(0, u64::saturating_add))
     }
 
     /// Returns all users with their rules, in the format of an ACL file.

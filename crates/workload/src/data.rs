@@ -85,6 +85,19 @@ pub(super) fn append_only_parts(layout: &Layout) -> Result<Vec<(PathBuf, u64)>, 
     list().map_err(WorkloadError::file("list", &directory))
 }
 
+/// Deletes the append-only file. It is renamed first, because a part of it would look like damaged data.
+pub(super) fn discard_log(layout: &Layout) -> Result<(), WorkloadError> {
+    let (log, outdated) = (layout.append_only_dir(), layout.data().join(".outdated"));
+    let unless_missing = |done: io::Result<()>| match done {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        done => done.map_err(WorkloadError::file("delete", &log)),
+    };
+    unless_missing(beneath::remove_dir_all(&outdated))?;
+    unless_missing(beneath::rename(&log, &outdated))?;
+    unless_missing(super::files::sync_dir(&layout.data()))?;
+    unless_missing(beneath::remove_dir_all(&outdated))
+}
+
 /// Opens the last part of the append-only file of the data set in `set`; `None` if there is no such part.
 ///
 /// # Errors

@@ -341,6 +341,16 @@ pub trait Backend {
         blocking(move || preserved::preserve_data(&layout, &label, keep)).await
     }
 
+    /// Deletes the append-only file of a stopped server, all parts at once.
+    ///
+    /// # Errors
+    ///
+    /// [`WorkloadError::File`] if it cannot be deleted.
+    async fn discard_log(&self) -> Result<(), WorkloadError> {
+        let layout = self.layout().clone();
+        blocking(move || data::discard_log(&layout)).await
+    }
+
     /// Returns how many bytes this user can still write to the storage.
     ///
     /// # Errors
@@ -627,6 +637,10 @@ impl Backend for Workload {
         keep: Keep,
     ) -> Result<Option<PathBuf>, WorkloadError> {
         each!(self, backend => backend.preserve_data(label, keep).await)
+    }
+
+    async fn discard_log(&self) -> Result<(), WorkloadError> {
+        each!(self, backend => backend.discard_log().await)
     }
 
     async fn free_space_bytes(&self) -> Result<u64, WorkloadError> {

@@ -235,6 +235,10 @@ impl Backend for SimulatedWorkload {
         Ok(Some(set))
     }
 
+    async fn discard_log(&self) -> Result<(), WorkloadError> {
+        self.remove(&self.layout.append_only_dir()).await
+    }
+
     async fn free_space_bytes(&self) -> Result<u64, WorkloadError> {
         Ok(u64::MAX)
     }

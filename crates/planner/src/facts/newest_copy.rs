@@ -149,7 +149,7 @@ impl Observation {
     }
 
     /// Returns whether the servers keep their data on disk, according to option `persistence`.
-    fn keeps_data(&self) -> bool {
+    pub(crate) fn keeps_data(&self) -> bool {
         let is = |name: &str, value: &str| {
             let found = self.settings.runtime.get(name);
             found.is_some_and(|found| found == value)

@@ -107,8 +107,25 @@ impl Observation {
             })
         };
         let mut members = self.members();
-        members.retain(|unit| !departing_units.contains(unit) && whole(unit));
+        members.retain(|unit| {
+            !departing_units.contains(unit) && whole(unit) && !self.lacks_data(unit)
+        });
         members
+    }
+
+    /// Returns whether the server of `unit` has been empty since its start, while a member may have data.
+    ///
+    /// Its recorded position says nothing then: it is that of files which were lost, unreadable or skipped.
+    #[must_use]
+    pub fn lacks_data(&self, unit: &UnitName) -> bool {
+        let may_have_data = |member: &UnitName| match self.server(member) {
+            Some(server) if server.skipped_files => true,
+            Some(server) => !server.is_empty() || server.loading.is_some(),
+            None => self.keeps_data() && (*member != self.me || self.local.has_data),
+        };
+        self.server(unit)
+            .is_some_and(|server| server.is_empty() && server.priority == 0)
+            && self.members().iter().any(may_have_data)
     }
 
     /// Returns the best replica to promote when the primary is gone: a promotable one with the highest offset, or else

@@ -237,7 +237,8 @@ fn stop_server(seen: &Observation, remaining: &[UnitName]) -> Plan {
         return Plan::act(vec![step], "the primary leaves");
     }
     if primary.is_none()
-        && let Some(plan) = without_primary(seen, server)
+        && let Some(plan) =
+            start::load_skipped_files(seen, server).or_else(|| without_primary(seen, server))
     {
         return plan;
     }

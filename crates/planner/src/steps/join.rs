@@ -34,7 +34,7 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
         return Plan::act(steps, "the leader chose this unit as primary");
     }
     // Keep the lock unless the other unit certainly has all the data of this one.
-    let empty = server.offset == 0 && server.keys == 0;
+    let empty = server.is_empty() && !server.skipped_files;
     let covers = |theirs: &Position| {
         empty || theirs.history == server.history && theirs.offset >= server.offset
     };
@@ -46,6 +46,9 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
         let host = seen.host_of(&primary)?.to_owned();
         Some((primary, host))
     }) else {
+        if start::delays_bootstrap(seen) {
+            return locks::wait_without_locks(seen, Reason::NoPrimary);
+        }
         return locks::acquire_lease(seen).unwrap_or(Plan::Poll(Reason::NoPrimary));
     };
     if *of != host {

@@ -10,7 +10,7 @@ pub(crate) mod start;
 
 use super::{
     Plan,
-    observation::{Intent, Observation, Process, Seen},
+    observation::{Intent, Observation, Process, Role, Seen, Server},
     peer_data::UnitState,
     reason::{Reason, Severity},
     step::Step,
@@ -86,11 +86,37 @@ fn run(seen: &Observation) -> Plan {
         Some(Seen::Unknown(why)) => return Plan::Poll(Reason::ServerSilent(why.clone())),
         None => return Plan::Poll(Reason::ServerSilent("it was not asked".to_owned())),
     };
-    if let Some(progress) = server.loading {
+    if let Some(plan) = await_long_copy(seen, server) {
+        plan
+    } else if let Some(progress) = server.loading {
         Plan::Poll(Reason::Loading(progress))
+    } else if let Some(plan) = start::load_skipped_files(seen, server) {
+        plan
     } else if member {
         member::plan(seen, server)
     } else {
         join::plan(seen, server)
     }
+}
+
+/// Plans how a joining unit waits for its first copy of a large data set, which can take hours. Other units may join,
+/// leave and restart meanwhile, and this one requests the locks again afterwards.
+fn await_long_copy(seen: &Observation, server: &Server) -> Option<Plan> {
+    let Role::Replica {
+        of,
+        link_up: false,
+        syncing,
+    } = &server.role
+    else {
+        return None;
+    };
+    let primary = seen.primary()?;
+    let is_long = seen.server(&primary)?.large && seen.host_of(&primary)? == of;
+    (is_long && seen.is_copying(&seen.me)).then(|| {
+        let reason = Reason::Syncing {
+            from: primary.to_string(),
+            progress: server.loading.or(*syncing),
+        };
+        locks::wait_without_locks(seen, reason)
+    })
 }

@@ -11,7 +11,7 @@ use crate::{
     peer_data::LockPurpose,
     reason::Reason,
     refresh::{Standing, Work, obstacle_by_others, older, pending, sentinel_is_outdated, standing},
-    step::Step,
+    step::{Load, Step},
 };
 
 /// Plans a restart of this member's processes, if one is pending.
@@ -22,7 +22,20 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Option<Plan> {
         let why = "no restart is needed anymore";
         return requested.then(|| Plan::act(locks::release(seen), why));
     };
-    let obstacle = obstacle_by_others(seen);
+    let obstacle = obstacle_by_others(seen).or_else(|| {
+        // Without its source, the copy would start again.
+        let is_source = server.role == Role::Primary && work != Work::Sentinel;
+        let receives = |unit: &UnitName| {
+            let mut replicas = server.replicas.iter();
+            replicas.any(|it| !it.online && Some(it.host.as_str()) == seen.host_of(unit))
+        };
+        let unit = seen
+            .copying()
+            .into_iter()
+            .find(receives)
+            .filter(|_| is_source && server.large)?;
+        Some(format!("{unit} is copying the data"))
+    });
     if !seen.holds_lock() {
         // The holder of the lock needs the lease.
         if seen.lease == Lease::Mine {
@@ -131,7 +144,7 @@ fn restart_server(seen: &Observation, server: &Server) -> Plan {
         Step::StartServer {
             follow: host.map(str::to_owned),
             min_replicas: min_replicas_to_write(seen.members().len()),
-            from_snapshot: host.is_some(),
+            load: host.map_or(Load::Latest, |_| Load::Snapshot),
         },
     ];
     // If Sentinel has to restart too, keep the lock until the server is in sync again.

@@ -5,15 +5,15 @@
 use super::{member, sentinel};
 use crate::{
     Plan,
-    facts::compare,
-    locks,
+    facts::{Consensus, compare},
+    fence, locks,
     names::UnitName,
     numbers::min_replicas_to_write,
-    observation::{Local, Observation, Process},
+    observation::{Local, Observation, Process, Server},
     peer_data::{LockPurpose, Position, UnitState},
     reason::Reason,
     refresh,
-    step::Step,
+    step::{Load, Step},
     succession::{Succession, is_ordered, pending_decision},
 };
 
@@ -91,8 +91,7 @@ pub(super) fn queue(seen: &Observation) -> Plan {
 
 /// Plans how a joining unit waits for a primary. It does not keep the lock if another unit can become the primary.
 fn await_primary(seen: &Observation, reason: Reason) -> Plan {
-    let bootstrap = seen.app.bootstrap.as_ref();
-    if seen.holds_lock() && bootstrap.is_some_and(|bootstrap| !bootstrap.done) {
+    if delays_bootstrap(seen) {
         return locks::wait_without_locks(seen, reason);
     }
     // After a clean shutdown, the recorded position covers all the data.
@@ -100,6 +99,12 @@ fn await_primary(seen: &Observation, reason: Reason) -> Plan {
     let known = !seen.local.has_data || here.is_some_and(|last| last.clean);
     let has_more = |theirs: &Position| known && compare(Some(theirs), here).is_gt();
     yield_lock(seen, has_more).unwrap_or(Plan::Wait(reason))
+}
+
+/// Returns whether this unit, which does not start as primary, holds the lock that the bootstrap unit needs.
+pub(super) fn delays_bootstrap(seen: &Observation) -> bool {
+    let bootstrap = seen.app.bootstrap.as_ref();
+    seen.holds_lock() && bootstrap.is_some_and(|bootstrap| !bootstrap.done)
 }
 
 /// Plans to release the lock while there is no active primary and another unit requests it whose data `holds_more`.
@@ -138,7 +143,7 @@ fn as_primary(seen: &Observation) -> Step {
     Step::StartServer {
         follow: None,
         min_replicas: min_replicas_to_write(members),
-        from_snapshot: false,
+        load: Load::Latest,
     }
 }
 
@@ -159,9 +164,46 @@ fn as_replica(seen: &Observation, host: &str) -> Vec<Step> {
     steps.push(Step::StartServer {
         follow: Some(host.to_owned()),
         min_replicas: min_replicas_to_write(seen.members().len()),
-        from_snapshot: position.is_some_and(|position| position.clean),
+        load: files_to_load(seen),
     });
     steps
+}
+
+/// Decides which files a replica loads.
+///
+/// The append-only file has no replication offset, so a full sync follows anyway. Loading a large one first is worth
+/// the time only while the others may need this copy.
+fn files_to_load(seen: &Observation) -> Load {
+    if seen.recorded().is_some_and(|position| position.clean) {
+        return Load::Snapshot;
+    }
+    let has_large_log = seen.local.slow_to_load && seen.local.complete_data;
+    let needed = min_replicas_to_write(seen.members().len());
+    let primary = seen.primary().and_then(|primary| seen.server(&primary));
+    let others_suffice = primary.is_some_and(|primary| fence::good_replicas(primary) >= needed);
+    // While an option is invalid, nothing would switch the append-only file on again.
+    if has_large_log && others_suffice && seen.settings.problems.is_empty() {
+        Load::Nothing
+    } else {
+        Load::Latest
+    }
+}
+
+/// Plans to stop a server that has skipped its files, because they are needed after all: the primary is down, and no
+/// replica can be promoted. Its next start loads them.
+pub(super) fn load_skipped_files(seen: &Observation, server: &Server) -> Option<Plan> {
+    if !server.skipped_files || !server.is_empty() || !seen.serving().is_empty() {
+        return None;
+    }
+    let members = seen.members();
+    let mut monitors = members.iter().filter_map(|unit| seen.monitor(unit));
+    let reachable = monitors.any(|monitor| !monitor.down);
+    let best = seen.best_replica().and_then(|unit| seen.server(&unit));
+    let needed = !reachable && best.is_none_or(|best| best.priority == 0);
+    let why = "the primary failed before its data was copied";
+    // Without a majority it could not start again, and nothing is promoted either.
+    let can_start = matches!(seen.consensus(), Consensus::Agreed { .. });
+    (needed && can_start).then(|| Plan::act(vec![Step::StopServer], why))
 }
 
 /// Returns whether following `host` could overwrite data that exists nowhere else.

@@ -408,6 +408,18 @@ impl Cluster {
         }
     }
 
+    /// Deletes the snapshot.
+    pub fn delete_snapshot(&mut self, name: &str) {
+        let host = self.host(name);
+        self.hosts[host].disk.snapshot = None;
+    }
+
+    /// Deletes the append-only file.
+    pub fn delete_log(&mut self, name: &str) {
+        let host = self.host(name);
+        self.hosts[host].disk.log = None;
+    }
+
     /// Takes the disk out of a machine whose processes are stopped.
     pub fn detach_disk(&mut self, name: &str) -> DiskContent {
         let host = self.host(name);

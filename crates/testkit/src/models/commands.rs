@@ -328,7 +328,7 @@ impl Cluster {
         // The server refuses as long as its log is not complete, and the charm asks again.
         self.took = server.log_busy_until.saturating_sub(self.now).max(1);
         let data = server.data;
-        let (known, loading) = (server.earlier, server.is_loading());
+        let (known, logs) = (server.earlier, server.append_only && !server.is_loading());
         if server
             .attached
             .iter()
@@ -360,7 +360,7 @@ impl Cluster {
             let machine = &mut all.hosts[host];
             machine.ended_well = true;
             // A server syncs its log before it ends, however long a slow disk takes.
-            if machine.disk.log.is_some() && !machine.full_disk && !loading {
+            if logs && !machine.full_disk {
                 machine.disk.log = Some(data);
             }
         });

@@ -170,6 +170,8 @@ impl Cluster {
                 .disk_trouble
                 .then(|| "the last write to the append-only file failed".to_owned()),
             keys: facts.keys,
+            large: false,
+            skipped_files: false,
             version: None,
             full: false,
         })

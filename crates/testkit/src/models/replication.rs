@@ -575,7 +575,9 @@ impl Cluster {
                 .any(|replica| replica.host == host);
         let server = &mut self.hosts[host].server;
         server.data = copy;
-        server.log_busy_until = now + LOG_REWRITE + load;
+        if server.append_only {
+            server.log_busy_until = now + LOG_REWRITE + load;
+        }
         server.earlier = None;
         server.backlog_from = Some(copy.offset + 1);
         if let Some(follow) = &mut server.follow {
@@ -745,7 +747,8 @@ impl Cluster {
 
     /// Returns how large a data set is.
     pub(super) fn data_bytes(&self, data: Data) -> u64 {
-        self.timings.base_bytes + self.histories.keys(data) * self.timings.write_bytes
+        let keys = self.histories.keys(data);
+        self.timings.base_bytes * keys.min(1) + keys * self.timings.write_bytes
     }
 
     /// Makes a replica connect to its primary again; returns whether it was connected.

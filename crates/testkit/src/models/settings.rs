@@ -3,7 +3,7 @@
 /// Settings that the charm asks for or changes, with what Valkey 8.0.1 has by default.
 ///
 /// Those that the models live by are kept where they matter: see [`super::server::Server`].
-const DEFAULTS: [(&str, &str); 16] = [
+const DEFAULTS: [(&str, &str); 17] = [
     ("aof-timestamp-enabled", "no"),
     ("busy-reply-threshold", "5000"),
     ("databases", "16"),
@@ -17,6 +17,7 @@ const DEFAULTS: [(&str, &str); 16] = [
     ("repl-backlog-size", "10485760"),
     ("replica-announce-ip", ""),
     ("replica-announce-port", "0"),
+    ("replica-serve-stale-data", "yes"),
     ("save", "3600 1 300 100 60 10000"),
     ("timeout", "0"),
     ("tls-replication", "no"),

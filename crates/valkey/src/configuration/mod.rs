@@ -25,7 +25,10 @@ pub use options::{
 pub use sentinel::{
     SentinelSettings, SentinelTls, epoch_lines, is_sentinels_own, without_passwords,
 };
-pub use server::{PeerTls, ServerSettings, StartFrom, TLS_REPLICATION, tls_settings, without_tls};
+pub use server::{
+    AFTER_SYNC, PeerTls, SERVE_STALE, ServerSettings, StartFrom, TLS_REPLICATION,
+    replica_buffer_bytes, tls_settings, without_tls,
+};
 pub use users::{
     DEFAULT_USER, added_users, hashes_in, sentinel_users, server_users, user_in, with_added_users,
 };

@@ -15,6 +15,12 @@ use crate::{Endpoint, InternalUser, Password, Version};
 /// The setting with which a replica connects to its primary with TLS.
 pub const TLS_REPLICATION: &str = "tls-replication";
 
+/// The setting with which a replica answers clients while it is not in sync. It is off only with [`StartFrom::Nothing`].
+pub const SERVE_STALE: &str = "replica-serve-stale-data";
+
+/// The settings of [`ServerSettings::run_time`] that may be off at a start, until the server has the current data.
+pub const AFTER_SYNC: [&str; 2] = ["appendonly", SERVE_STALE];
+
 /// From which file a server loads its data set when it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartFrom {
@@ -27,6 +33,9 @@ pub enum StartFrom {
     /// time ([`ServerSettings::run_time`]). Once its first rewrite is complete, the caller writes the configuration
     /// file again with [`StartFrom::Persistence`].
     Snapshot,
+    /// From no file: as [`StartFrom::Snapshot`], after the caller has removed the snapshot. The server refuses reads
+    /// until it is in sync, instead of reporting all keys as missing.
+    Nothing,
 }
 
 /// Settings of a server's configuration file.
@@ -103,6 +112,14 @@ pub fn tls_settings(
     settings
 }
 
+/// Returns how many bytes a replica may be behind before a primary with this backlog disconnects it.
+#[must_use]
+pub fn replica_buffer_bytes(backlog_bytes: u64) -> u64 {
+    backlog_bytes
+        .saturating_mul(4)
+        .max(REPLICA_BUFFER_MIN_BYTES)
+}
+
 /// Adds the settings for TLS to a configuration file.
 pub(super) fn add_tls(
     lines: &mut Lines,
@@ -154,8 +171,8 @@ impl ServerSettings {
             add_tls(&mut lines, file, self.peer_tls.as_ref(), SERVER_TLS_PORT)?;
         }
         for (name, value) in self.run_time() {
-            // `add_persistence` sets `appendonly`, because it depends on `start_from`.
-            if name != "appendonly" {
+            // The others depend on `start_from`.
+            if !AFTER_SYNC.contains(&name) {
                 let empty = value.is_empty();
                 lines.add(name, if empty { "\"\"" } else { value.as_str() });
             }
@@ -217,7 +234,8 @@ impl ServerSettings {
         // Sentinel would promote a replica even during its first synchronisation. Therefore the priority is 0 until
         // the charm sets it to 100 after that synchronisation.
         lines.add("replica-priority", 0);
-        lines.add("replica-serve-stale-data", "yes");
+        let is_empty = self.start_from == StartFrom::Nothing;
+        lines.add(SERVE_STALE, if is_empty { "no" } else { "yes" });
         lines.add("replica-read-only", "yes");
         // Send snapshots directly to the replica instead of writing them to the primary's disk first. Do not wait for
         // more replicas, because units join one at a time.
@@ -235,10 +253,7 @@ impl ServerSettings {
         lines.add("repl-ping-replica-period", REPL_PING_PERIOD.as_secs());
         lines.add("repl-timeout", REPL_TIMEOUT.as_secs());
         lines.add("repl-disable-tcp-nodelay", "no");
-        let hard = self
-            .backlog_bytes()
-            .saturating_mul(4)
-            .max(REPLICA_BUFFER_MIN_BYTES);
+        let hard = replica_buffer_bytes(self.backlog_bytes());
         // A large buffer for the writes during a first synchronisation. If it overflows, the synchronisation starts
         // again.
         lines.add(
@@ -282,6 +297,7 @@ impl ServerSettings {
         vec![
             ("appendonly", if aof { "yes" } else { "no" }.to_owned()),
             ("save", save.to_owned()),
+            (SERVE_STALE, "yes".to_owned()),
             // For restores to a point in time. It costs 16 bytes a second.
             (crate::aof::TIMESTAMPS, "yes".to_owned()),
             (

@@ -4,11 +4,12 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::acknowledgement::AckRequester;
+use super::brake::Brake;
 use super::promotion::Promoted;
 use super::{SwitchoverError, SwitchoverPlan, incomplete, unsuitable, valkey};
 use crate::limits::{
-    ORPHAN_DRAIN_LIMIT, ORPHAN_STILL, SWITCHOVER_BEHIND_BYTES, SWITCHOVER_BRAKE, SWITCHOVER_POLL,
-    SWITCHOVER_PROOF_LIMIT, SWITCHOVER_SYNC_LIMIT,
+    ORPHAN_DRAIN_LIMIT, ORPHAN_STILL, SWITCHOVER_POLL, SWITCHOVER_PROOF_LIMIT,
+    SWITCHOVER_SYNC_LIMIT,
 };
 use crate::server_info::FailoverState;
 use crate::{Role, ServerClient, ServerInfo};
@@ -19,6 +20,7 @@ pub(super) async fn check_servers(
     from: &ServerClient,
     to: &ServerClient,
     acks: &mut AckRequester,
+    brake: &mut Brake<'_>,
 ) -> Result<(), SwitchoverError> {
     let (old, new) = tokio::join!(from.info(), to.info());
     let old = old.map_err(valkey("asking the primary"))?;
@@ -41,30 +43,10 @@ pub(super) async fn check_servers(
             "its link is down or its synchronisation is not complete",
         ));
     }
-    slow_down_writes(from, to, [old.offset, new.offset]).await;
-    wait_until_target_is_in_sync(plan, from, acks, old.offset).await
-}
-
-/// Pauses writes briefly, again and again, while the target is far behind and makes progress.
-///
-/// A saturated primary can outrun its replicas. Clients would then wait for the whole difference at once, or in vain.
-/// Each pause ends by itself, and the checks that follow report any trouble.
-async fn slow_down_writes(
-    from: &ServerClient,
-    to: &ServerClient,
-    [mut sent, mut received]: [u64; 2],
-) {
-    let start = Instant::now();
-    while sent.saturating_sub(received) > SWITCHOVER_BEHIND_BYTES
-        && start.elapsed() < SWITCHOVER_SYNC_LIMIT
-        && from.client_pause_write(SWITCHOVER_BRAKE).await.is_ok()
-    {
-        tokio::time::sleep(SWITCHOVER_BRAKE).await;
-        match tokio::try_join!(from.replication(), to.replication()) {
-            Ok((old, new)) if new.offset > received => (sent, received) = (old.offset, new.offset),
-            _ => return,
-        }
-    }
+    brake.catch_up(SWITCHOVER_SYNC_LIMIT).await;
+    brake
+        .during(wait_until_target_is_in_sync(plan, from, acks, old.offset))
+        .await
 }
 
 /// Waits until the target has acknowledged everything up to `offset` to the primary.

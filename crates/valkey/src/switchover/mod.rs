@@ -13,6 +13,7 @@
 //! the caller fails then, [`complete_hello`] finishes its work.
 
 mod acknowledgement;
+mod brake;
 mod checks;
 mod promotion;
 mod record;
@@ -32,6 +33,7 @@ use crate::limits::{PRIORITY_NEVER, PRIORITY_PROMOTABLE};
 use crate::server_info::FailoverState;
 use crate::{Credentials, Endpoint, InternalUser, Role, ServerClient, ValkeyError};
 use acknowledgement::AckRequester;
+use brake::Brake;
 use checks::{check_best_replica, check_servers, history_start, verify};
 use promotion::{promote, promote_orphan};
 use sentinels::Sentinels;
@@ -59,14 +61,18 @@ pub async fn switch_over(
     );
     let from = from.map_err(valkey("connecting to the primary"))?;
     let to = to.map_err(valkey("connecting to the target"))?;
-    check_servers(plan, &from, &to, &mut acks).await?;
+    let mut brake = Brake::new(&from, &to);
+    check_servers(plan, &from, &to, &mut acks, &mut brake).await?;
     sentinels.check_agreement(&[&plan.from])?;
     let mut phases = Phases {
         check_ms: ms(start.elapsed()),
         ..Phases::default()
     };
 
-    let mut tally = win_votes(plan, &sentinels, &mut phases).await?;
+    let mut tally = brake
+        .during(win_votes(plan, &sentinels, &mut phases))
+        .await?;
+    brake.catch_up(plan.pause_limit).await;
 
     let promoted = promote(plan, &from, &to, &mut acks).await?;
     phases.pause_ms = ms(promoted.pause);

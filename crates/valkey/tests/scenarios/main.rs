@@ -232,7 +232,7 @@ async fn a_switchover_disconnects_clients_of_the_old_primary() {
         !client.is_open(),
         "the connection is still open, and the client would read stale data"
     );
-    assert_eq!(cluster.server(1).await.dbsize().await.unwrap(), 1);
+    assert_eq!(cluster.server(1).await.key_count().await.unwrap(), 1);
 }
 
 /// An older replica cannot load the data of a primary with a newer version. It keeps its own data.
@@ -281,7 +281,7 @@ async fn a_replica_keeps_its_data_if_it_cannot_load_the_primarys_data() {
     assert!(!info.is_synced_replica(), "{info:?}");
     // While it tries again, it does not answer.
     let keys = eventually("the replica answers", SOON, || async {
-        server.dbsize().await.ok()
+        server.key_count().await.ok()
     })
     .await;
     assert_eq!(
@@ -301,7 +301,7 @@ async fn a_replica_keeps_its_data_if_it_cannot_load_the_primarys_data() {
     })
     .await;
     assert_eq!(
-        cluster.server(replica).await.dbsize().await.unwrap(),
+        cluster.server(replica).await.key_count().await.unwrap(),
         50,
         "the saved data set is complete"
     );

@@ -62,7 +62,7 @@ async fn servers_accept_the_configuration_and_report_their_state() {
         primary.sentinel_rights_missing().await.unwrap(),
         Vec::<String>::new()
     );
-    assert!(primary.is_empty().await.unwrap());
+    assert_eq!(primary.key_count().await.unwrap(), 0);
     primary.bgsave().await.unwrap();
     eventually(
         "a snapshot is complete",

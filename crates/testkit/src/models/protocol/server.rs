@@ -49,7 +49,6 @@ impl Cluster {
             [b"SHUTDOWN", how] => return self.end(host, *how == b"SAVE"),
             _ if server.is_loading() => refusal(&Failure::Loading),
             [b"PING"] => return self.order(host, &ServerCommand::Ping),
-            [b"DBSIZE"] => Value::Int(self.keys_of(host).try_into().unwrap_or(i64::MAX)),
             [b"EVAL", script, b"1", _, arguments @ ..] => {
                 return self.lease_script(host, script, arguments);
             }
@@ -247,10 +246,14 @@ impl Cluster {
                     let wanted = value == b"yes";
                     let begins = wanted && !server.append_only;
                     server.append_only = wanted;
+                    if !wanted {
+                        server.log_busy_until = 0;
+                    }
                     if begins {
                         server.log_busy_until = now + super::super::replication::LOG_REWRITE + load;
                         let data = server.data;
-                        self.hosts[host].disk.log = Some(data);
+                        // An older log stays until the new one is complete.
+                        self.hosts[host].disk.log.get_or_insert(data);
                         self.replace_files(host);
                     }
                 }
@@ -288,6 +291,9 @@ impl Cluster {
                     text.add("latest_fork_usec:")
                         .count(self.fork_took * 1_000)
                         .end();
+                }
+                b"keyspace" => {
+                    text.add("db0:keys=").count(self.keys_of(host)).end();
                 }
                 b"persistence" => self.info_persistence(host, &mut text),
                 _ => unknown(&[b"INFO", section]),

@@ -224,7 +224,7 @@ fn a_primary_with_replicas_and_sentinels_is_observed() {
             .collect();
         assert_eq!(attached, [(&server(1), true), (&server(2), true)]);
         assert!(old.connections.is_some_and(|it| !it.is_full()));
-        assert_eq!(primary.dbsize().await.unwrap(), 1);
+        assert_eq!(primary.key_count().await.unwrap(), 1);
         let settings = replica
             .config_get(&["replica-priority", "maxmemory"])
             .await

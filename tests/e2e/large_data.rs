@@ -1,0 +1,188 @@
+//! Data sets that take long to load and to copy.
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use testkit::{
+    model::{A_UNIT, Model, Unit},
+    rescue::storage,
+    wire::Reply,
+};
+use valkey_operator::limits::{FLOW_CONTROL_PAUSE, SLOW_TO_LOAD_BYTES};
+
+const KEYS: u64 = 300;
+
+/// Sends a command, and waits until the server accepts it.
+fn ask(model: &Model, unit: &Unit, command: &[&str]) -> Reply {
+    model.wait_until(command[0], A_UNIT, || {
+        match model
+            .server(unit.address)
+            .and_then(|mut it| it.call(command))
+        {
+            Ok(Reply::Refused(why)) => Err(why),
+            other => other.map_err(|error| error.to_string()),
+        }
+    })
+}
+
+/// Writes a large data set, and returns the primary and the replicas. A snapshot of it takes minutes.
+fn fill(model: &Model) -> (Unit, Vec<Unit>) {
+    let settled = model.settled(model.units().len(), A_UNIT);
+    let primary = settled.primary;
+    for unit in &model.units() {
+        wait_for_info(model, unit, "aof_rewrite_in_progress:0");
+        ask(
+            model,
+            unit,
+            &["CONFIG", "SET", "auto-aof-rewrite-percentage", "0"],
+        );
+    }
+    let value = "x".repeat(usize::try_from(SLOW_TO_LOAD_BYTES / (KEYS - 10)).unwrap());
+    for key in 0..KEYS {
+        ask(model, &primary, &["SET", &key.to_string(), &value]);
+    }
+    for replica in &settled.replicas {
+        wait_for_info(model, replica, &format!("keys={KEYS},"));
+        wait_for_info(model, replica, "aof_buffer_length:0");
+    }
+    set_delay(model, &primary, "900000");
+    (primary, settled.replicas)
+}
+
+/// Makes a server wait that many microseconds after each key of a snapshot.
+fn set_delay(model: &Model, unit: &Unit, delay: &str) {
+    ask(model, unit, &["CONFIG", "SET", "rdb-key-save-delay", delay]);
+}
+
+fn wait_for_info(model: &Model, unit: &Unit, part: &str) {
+    model.wait_until(part, A_UNIT, || {
+        let info = ask(model, unit, &["INFO"]).text().unwrap();
+        info.contains(part).then_some(()).ok_or(info)
+    });
+}
+
+/// Keeps the primary from beginning a full sync: it makes one snapshot at a time.
+fn occupy(model: &Model, primary: &Unit) {
+    ask(model, primary, &["BGSAVE"]);
+}
+
+/// Ends that snapshot, as a server does that no longer needs it.
+fn relieve(model: &Model, primary: &Unit) {
+    set_delay(model, primary, "0");
+    let server = model.server_process(primary.address);
+    let child = fs::read_to_string(format!("/proc/{server}/task/{server}/children")).unwrap();
+    let child = rustix::process::Pid::from_raw(child.trim().parse().unwrap()).unwrap();
+    rustix::process::kill_process(child, rustix::process::Signal::USR1).unwrap();
+}
+
+#[test]
+fn a_crashed_replica_skips_its_files_and_loads_them_if_the_primary_fails_before_the_copy() {
+    let model = Model::deployed(3);
+    let (primary, mut replicas) = fill(&model);
+    let replica = replicas.remove(0);
+    let all = format!("keys={KEYS},");
+    occupy(&model, &primary);
+    model.handle(&["kill", &replica.name]);
+    model.handle(&["reboot", &replica.name]);
+    wait_for_info(&model, &replica, "aof_enabled:0");
+    let read = model
+        .server(replica.address)
+        .unwrap()
+        .call(&["EXISTS", "0"])
+        .unwrap();
+    assert!(
+        matches!(read, Reply::Refused(_)),
+        "an empty replica answered {read}"
+    );
+
+    model.handle(&["kill", &replicas[0].name]);
+    model.handle(&["kill", &primary.name]);
+    model.handle(&["reboot", &replicas[0].name]);
+    wait_for_info(&model, &replica, &all);
+    model.handle(&["reboot", &primary.name]);
+    model.settled(3, A_UNIT * 2);
+    for unit in &model.units() {
+        wait_for_info(&model, unit, &all);
+    }
+}
+
+#[test]
+fn a_long_first_copy_delays_no_restart_and_a_first_log_no_removal() {
+    let model = Model::deployed(2);
+    let (primary, mut replicas) = fill(&model);
+    let replica = replicas.remove(0);
+    occupy(&model, &primary);
+    model.add_units(1);
+    wait_for_info(&model, &primary, "state=wait_bgsave");
+    let new = model.unit("valkey/2");
+    model.configure(&[("databases", "20")]);
+    model.wait_until("the replica has restarted", A_UNIT, || {
+        let count = ask(&model, &replica, &["CONFIG", "GET", "databases"]).field("databases");
+        (count.as_deref() == Some("20"))
+            .then_some(())
+            .ok_or(format!("{count:?}"))
+    });
+    wait_for_info(&model, &primary, "state=wait_bgsave");
+    relieve(&model, &primary);
+    let settled = model.settled(3, A_UNIT * 2);
+    wait_for_info(&model, &new, &format!("keys={KEYS},"));
+
+    // As after a full sync, the server writes its log from the beginning. That would take minutes.
+    let leaving = &settled.replicas[0];
+    let data = storage(&model, leaving).join("data");
+    ask(&model, leaving, &["CONFIG", "SET", "appendonly", "no"]);
+    set_delay(&model, leaving, "900000");
+    ask(&model, leaving, &["CONFIG", "SET", "appendonly", "yes"]);
+    set_delay(&model, leaving, "0");
+    model.remove_units(&[&leaving.name]);
+    model.settled(2, A_UNIT);
+    assert!(data.join("dump.rdb").exists());
+    assert!(
+        !data.join("appendonlydir").exists(),
+        "an outdated log is left"
+    );
+}
+
+#[test]
+fn a_primary_that_outruns_its_replicas_slows_down_instead_of_losing_them() {
+    let model = Model::new();
+    model.deploy(3, &[("repl-backlog-size", "64mb"), ("persistence", "none")]);
+    let settled = model.settled(3, A_UNIT * 3);
+    // They acknowledge, but apply nothing.
+    for replica in &settled.replicas {
+        ask(&model, replica, &["CLIENT", "PAUSE", "60000", "WRITE"]);
+    }
+    let value = "x".repeat(1 << 20);
+    for _ in 0..130 {
+        ask(&model, &settled.primary, &["SET", "key", &value]);
+    }
+    let mut wire = model.server(settled.primary.address).unwrap();
+    let mut longest_write = || {
+        let (begun, mut longest) = (Instant::now(), Duration::ZERO);
+        while begun.elapsed() < FLOW_CONTROL_PAUSE * 4 {
+            let asked = Instant::now();
+            let reply = wire.call(&["INCR", "counter"]).unwrap();
+            assert!(matches!(reply, Reply::Number(_)), "{reply}");
+            longest = longest.max(asked.elapsed());
+        }
+        longest
+    };
+    model.wait_until("writes are held back", A_UNIT / 2, || {
+        let (longest, commands) = (
+            longest_write(),
+            ask(&model, &settled.primary, &["INFO", "commandstats"]),
+        );
+        let held =
+            longest > FLOW_CONTROL_PAUSE / 2 && commands.text().unwrap().contains("client|pause");
+        held.then_some(()).ok_or(format!("{longest:?}"))
+    });
+    ask(&model, &settled.replicas[0], &["CLIENT", "UNPAUSE"]);
+    model.wait_until("one fast replica is enough", A_UNIT / 2, || {
+        let longest = longest_write();
+        (longest < FLOW_CONTROL_PAUSE / 2)
+            .then_some(())
+            .ok_or(format!("{longest:?}"))
+    });
+}
