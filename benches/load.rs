@@ -9,6 +9,7 @@
 //! | `steady` | false alarms in `seconds` with small and again with large values, while snapshots and rewrites run |
 //! | `switchover` | `rounds` switchovers with small and again with large values |
 //! | `machine` | `rounds` losses of the primary's unit, and the time until it is a full member again |
+//! | `copy` | `rounds` times: the return of a crashed primary, a new unit's first copy, and its removal right afterwards |
 //! | `growth` | adding units up to each number in `units`, and one switchover and one lost unit there |
 //!
 //! Without a part, all run. `mib` is the size of the values on each unit.
@@ -30,7 +31,7 @@ use testkit::{
     oracles, rescue,
 };
 
-const PARTS: [&str; 4] = ["steady", "switchover", "machine", "growth"];
+const PARTS: [&str; 5] = ["steady", "switchover", "machine", "copy", "growth"];
 /// How long a load runs before each switchover or failure.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// Time limit for copying gigabytes to several units.
@@ -84,6 +85,9 @@ fn main() {
     }
     if runs("machine") {
         bench.lose_machines(rounds);
+    }
+    if runs("copy") {
+        bench.copy(rounds);
     }
     if runs("growth") {
         for units in sizes {
@@ -184,23 +188,11 @@ impl Bench {
             let load = Load::start(&self.model, old.address, Shape::small(self.mib));
             thread::sleep(WARM_UP);
             load.period(&self.model);
-            self.model.handle(&["kill", &old.name]);
-            self.model.wait_until("a unit is promoted", SETTLE, || {
-                oracles::primaries(&self.model)
-                    .pop()
-                    .ok_or_else(String::new)
-            });
+            self.kill(&old);
             gaps.push(load.period(&self.model).gap);
             let counted = load.lost();
             (lost, all) = (lost + counted.0, all + counted.1);
-            let begun = Instant::now();
-            self.model.handle(&["reboot", &old.name]);
-            self.primary();
-            returns.push(begun.elapsed());
-            // Each round leaves a preserved data set, and all units share one disk.
-            for set in rescue::kept(&rescue::storage(&self.model, &old)) {
-                std::fs::remove_dir_all(set).expect("a preserved data set can be deleted");
-            }
+            returns.push(self.reboot(&old));
         }
         self.row(
             &format!("write gap of {rounds} losses of the primary's unit"),
@@ -209,14 +201,77 @@ impl Bench {
         self.row("its return until all agree, without load", &spread(returns));
     }
 
+    /// Kills the primary's unit, and waits for another primary.
+    fn kill(&self, unit: &Unit) {
+        self.model.handle(&["kill", &unit.name]);
+        self.model.wait_until("a unit is promoted", SETTLE, || {
+            oracles::primaries(&self.model)
+                .pop()
+                .ok_or_else(String::new)
+        });
+    }
+
+    /// Starts a killed unit, and returns the time until all agree.
+    fn reboot(&self, unit: &Unit) -> Duration {
+        let begun = Instant::now();
+        self.model.handle(&["reboot", &unit.name]);
+        self.primary();
+        let took = begun.elapsed();
+        // Each round leaves a preserved data set, and all units share one disk.
+        for set in rescue::kept(&rescue::storage(&self.model, unit)) {
+            std::fs::remove_dir_all(set).expect("a preserved data set can be deleted");
+        }
+        took
+    }
+
+    /// Adds a unit, and returns the time until all agree.
+    fn add_unit(&mut self) -> Duration {
+        let begun = Instant::now();
+        self.model.add_units(1);
+        self.units += 1;
+        self.primary();
+        begun.elapsed()
+    }
+
+    /// Waits until no server rewrites its log, which would delay a copy.
+    fn rest(&self) {
+        for unit in self.model.units() {
+            self.model.wait_until("the log is written", SETTLE, || {
+                let busy = self.figure(&unit, "aof_rewrite_in_progress");
+                (busy == "0").then_some(()).ok_or(busy)
+            });
+        }
+    }
+
+    fn copy(&mut self, rounds: usize) {
+        let (mut returns, mut joins, mut removals) = (Vec::new(), Vec::new(), Vec::new());
+        for _ in 0..rounds {
+            self.rest();
+            let old = self.primary();
+            self.kill(&old);
+            returns.push(self.reboot(&old));
+            self.rest();
+            joins.push(self.add_unit());
+            let units = self.model.units();
+            let new = units
+                .iter()
+                .max_by_key(|unit| testkit::model::number(&unit.name))
+                .expect("a unit");
+            let begun = Instant::now();
+            self.model.remove_units(&[&new.name]);
+            self.units -= 1;
+            self.primary();
+            removals.push(begun.elapsed());
+        }
+        self.row("return of a crashed primary", &spread(returns));
+        self.row("adding a unit", &spread(joins));
+        self.row("removing it right afterwards", &spread(removals));
+    }
+
     fn grow(&mut self, units: usize) {
         let mut times = Vec::new();
         while self.units < units {
-            let begun = Instant::now();
-            self.model.add_units(1);
-            self.units += 1;
-            self.primary();
-            times.push(begun.elapsed());
+            times.push(self.add_unit());
         }
         if !times.is_empty() {
             self.row("adding a unit, without load", &spread(times));

@@ -186,3 +186,37 @@ fn a_primary_that_outruns_its_replicas_slows_down_instead_of_losing_them() {
             .ok_or(format!("{longest:?}"))
     });
 }
+
+#[test]
+fn a_primary_whose_log_was_not_written_yet_does_not_replace_the_other_copies_after_an_outage() {
+    let model = Model::deployed(3);
+    let settled = model.settled(3, A_UNIT);
+    let fill = format!("for key = 1, {KEYS} do redis.call('SET', key, key) end");
+    // As on a new unit that became the primary right after its copy: its log has none of the data.
+    let mut wire = model.server(settled.primary.address).unwrap();
+    wire.call_all(&[
+        vec![
+            "CONFIG",
+            "SET",
+            "appendonly",
+            "no",
+            "rdb-key-save-delay",
+            "900000",
+        ],
+        vec!["EVAL", &fill, "0"],
+        vec!["CONFIG", "SET", "appendonly", "yes"],
+    ])
+    .unwrap();
+    let all = format!("keys={KEYS},");
+    for replica in &settled.replicas {
+        wait_for_info(&model, replica, &all);
+        wait_for_info(&model, replica, "aof_rewrite_in_progress:0");
+        wait_for_info(&model, replica, "aof_buffer_length:0");
+    }
+    for event in ["kill", "reboot"] {
+        for unit in settled.replicas.iter().chain([&settled.primary]) {
+            model.handle(&[event, &unit.name]);
+        }
+    }
+    wait_for_info(&model, &model.settled(3, A_UNIT * 3).primary, &all);
+}

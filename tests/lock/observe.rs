@@ -274,6 +274,7 @@ pub fn observation(world: &World, me: Id, hook: &Hook, mine: &Bag) -> Observatio
             }),
             has_data: own.data,
             complete_data: own.data,
+            outdated_data: false,
             slow_to_load: false,
             has_sentinel_file: mine.state == State::Member,
             sentinel_file: SentinelFile::default(),

@@ -60,11 +60,10 @@ fn order(world: &mut World) {
         machine.on && world.cluster.local(&machine.host).has_data
     };
     let recorded = |world: &World, unit: u8| world.juju.units[&unit].data.position.clone();
-    let candidates = world
-        .juju
-        .alive()
-        .into_iter()
-        .filter(|unit| recorded(world, *unit).is_some());
+    let candidates = world.juju.alive().into_iter().filter(|unit| {
+        let has_keys = world.cluster.local(&world.machines[unit].host).data_bytes > 0;
+        has_keys || recorded(world, *unit).is_some()
+    });
     let answers = |world: &World, unit: u8| {
         let host = &world.machines[&unit].host;
         world.cluster.local(host).server == Process::Running

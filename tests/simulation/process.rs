@@ -430,6 +430,7 @@ impl workload::simulation::Machine for Process {
                     modified: jiff::Timestamp::from_millisecond(unix_ms(world, at)).ok(),
                 }),
                 append_only: facts.has_log,
+                log_is_outdated: world.cluster.log_is_outdated(&self.host),
                 append_only_bytes: if facts.has_log { facts.data_bytes } else { 0 },
             }
         });

@@ -654,3 +654,12 @@ fn a_unit_that_is_chosen_during_the_first_copy_of_another_gets_the_lock() {
          7765 lose-machine 0 675",
     );
 }
+
+/// The only member lost its disk, and started empty although the joining units had copied its data.
+#[test]
+fn the_copy_of_a_joining_unit_replaces_the_lost_disk_of_the_only_member() {
+    holds(
+        "seed=2265 units=3 juju=3.6 mib=500
+         6000 lose-disk 2 806",
+    );
+}

@@ -293,6 +293,7 @@ pub fn seen(text: &str) -> Observation {
             }),
             has_data: !mine.empty,
             complete_data: !mine.empty,
+            outdated_data: false,
             slow_to_load: flag("slow"),
             has_sentinel_file: mine.member() && !mine.empty,
             sentinel_file: SentinelFile::default(),

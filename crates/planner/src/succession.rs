@@ -406,7 +406,18 @@ fn of_joining_unit(seen: &Observation) -> Succession {
 }
 
 fn start_as_decided(seen: &Observation) -> Option<Succession> {
-    pending_decision(seen).map(|generation| Succession::Start {
+    let generation = pending_decision(seen)?;
+    // After the loss of a disk, the record that the decision relied on is wrong.
+    let has_keys = |unit: &&UnitName| seen.server(unit).is_some_and(|server| server.keys > 0);
+    if is_ordered(seen)
+        && !seen.local.has_data
+        && let Some(other) = seen.units.keys().find(has_keys)
+    {
+        return Some(Succession::Undecided(Reason::Degraded(format!(
+            "the chosen unit has no data, but {other} has: run action `confirm-data-source` with that unit"
+        ))));
+    }
+    Some(Succession::Start {
         decision: Some(generation),
         why: "start as primary, as the leader decided",
     })
@@ -526,6 +537,7 @@ fn best_copy(seen: &Observation, voters: usize) -> Succession {
     let owner = address_owner(seen);
     let is_complete = seen.local.has_data
         && seen.local.complete_data
+        && !seen.local.outdated_data
         && seen.local.identity.is_some()
         && owner.is_none();
     // A replica that has not synced since it started may have less data than this unit.

@@ -1393,3 +1393,11 @@ fn a_slow_start_is_no_reason_to_promote_a_replica_that_may_be_outdated() {
     (monitor.down, monitor.agreed_down, monitor.down_for_ms) = (true, true, OUTAGE_PATIENCE_MS);
     assert_eq!(show(&plan(&seen)), "act: start the server as primary");
 }
+
+#[test]
+fn a_chosen_unit_does_not_start_empty_while_another_has_data() {
+    check(&[(
+        "me=0 chosen=0 0:Psze 1:Jzo",
+        "wait: the chosen unit has no data, but valkey/1 has: run action `confirm-data-source` with that unit",
+    )]);
+}

@@ -1,7 +1,7 @@
 //! Paths of the programs under test and of shared directories.
 
 use std::{
-    env,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
     sync::OnceLock,
@@ -81,10 +81,34 @@ fn program(name: &str) -> PathBuf {
     folder.join(name)
 }
 
-/// Returns the path of the charm's program.
+/// Returns the path of the charm's program without its debug information. That is most of its size, and tests copy it
+/// for each unit.
 #[must_use]
 pub fn charm() -> PathBuf {
-    program("valkey-operator")
+    static STRIPPED: OnceLock<PathBuf> = OnceLock::new();
+    let strip = || {
+        let folder = built().join("stripped");
+        fs::create_dir_all(&folder).expect("cannot create a directory below `target`");
+        // Other test programs may use the result, or do the same.
+        let (own, path) = (
+            folder.join(std::process::id().to_string()),
+            folder.join("valkey-operator"),
+        );
+        let mut command = Command::new("strip");
+        command
+            .args(["--strip-debug", "-o"])
+            .arg(&own)
+            .arg(program("valkey-operator"));
+        assert!(
+            command
+                .status()
+                .expect("strip comes with the linker")
+                .success()
+        );
+        fs::rename(own, &path).expect("cannot replace the stripped program");
+        path
+    };
+    STRIPPED.get_or_init(strip).clone()
 }
 
 /// Returns the path of `juju-local`.

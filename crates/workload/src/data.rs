@@ -28,6 +28,9 @@ pub struct DataPresence {
     pub append_only: bool,
     /// Size of the append-only file's parts in bytes.
     pub append_only_bytes: u64,
+    /// Whether the server has begun to write the append-only file anew, as after a full sync, and has not finished.
+    /// Until then, the file has only the data from before.
+    pub log_is_outdated: bool,
 }
 
 impl DataPresence {
@@ -53,7 +56,16 @@ pub(super) fn presence(layout: &Layout) -> Result<DataPresence, WorkloadError> {
         Err(error) => return Err(WorkloadError::file("read the metadata of", &path)(error)),
     };
     let parts = append_only_parts(layout)?;
+    // New writes go to a temporary part meanwhile. One that an earlier crash left is not the newest file.
+    let newest = parts
+        .iter()
+        .filter_map(|(path, _)| {
+            let modified = beneath::metadata(path).and_then(|found| found.modified());
+            Some((modified.ok()?, path.ends_with("temp-appendonly.aof.incr")))
+        })
+        .max();
     Ok(DataPresence {
+        log_is_outdated: newest.is_some_and(|(_, temporary)| temporary),
         snapshot,
         append_only: parts
             .iter()

@@ -62,6 +62,8 @@ impl Machine {
 pub struct DiskContent {
     /// The append-only file.
     pub(super) log: Option<Data>,
+    /// Whether the server ended before it had written that file anew.
+    pub(super) log_is_outdated: bool,
     /// The snapshot, with the branch before and the first offset that is not part of it.
     pub(super) snapshot: Option<(Data, Option<(Branch, u64)>)>,
     pub(super) sentinel: Option<SentinelFile>,
@@ -408,6 +410,11 @@ impl Cluster {
         }
     }
 
+    /// Returns whether the server last ended before it had written its append-only file anew.
+    pub fn log_is_outdated(&self, name: &str) -> bool {
+        self.hosts[self.host(name)].disk.log_is_outdated
+    }
+
     /// Deletes the snapshot.
     pub fn delete_snapshot(&mut self, name: &str) {
         let host = self.host(name);
@@ -671,6 +678,7 @@ impl Cluster {
         let sent = (!power).then_some(self.hosts[host].server.data);
         let machine = &mut self.hosts[host];
         machine.last_stream = sent;
+        machine.disk.log_is_outdated = machine.server.log_busy_until > self.now;
         machine.ended_well = false;
         let stopped = Server {
             data: machine.server.data,
