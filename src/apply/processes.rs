@@ -23,8 +23,8 @@ use planner::{
 use valkey::{
     Credentials, InternalUser, Role, ValkeyError,
     configuration::{
-        SERVE_STALE, SentinelSettings, StartFrom, epoch_lines, is_sentinels_own, without_passwords,
-        without_tls,
+        SERVE_STALE, SentinelSettings, StartFrom, epoch_lines, for_replay, is_sentinels_own,
+        without_passwords, without_tls,
     },
     hello::{self, Heard, Hello},
     limits::{EPOCH_MAX, REPLICAS_MAX, SENTINEL_PORT, SERVER_PORT},
@@ -185,7 +185,11 @@ pub async fn prepare_server(
     } else if data.snapshot.is_some() && (load == Load::Snapshot && is_clean || !data.append_only) {
         settings.start_from = StartFrom::Snapshot;
     }
-    let users = kept_users_with(ctx, &credentials, accepted(ctx));
+    let mut users = kept_users_with(ctx, &credentials, accepted(ctx));
+    if data.append_only && settings.start_from == StartFrom::Persistence {
+        // The first hook after the loading gives `default` its usual rights.
+        users = for_replay(&users);
+    }
     renew_server_users(&workload, &users).await?;
     workload
         .write(

@@ -191,6 +191,7 @@ fn a_primary_that_outruns_its_replicas_slows_down_instead_of_losing_them() {
 fn a_primary_whose_log_was_not_written_yet_does_not_replace_the_other_copies_after_an_outage() {
     let model = Model::deployed(3);
     let settled = model.settled(3, A_UNIT);
+    // The replicas log the writes of a script as a transaction, which they have to be allowed to replay.
     let fill = format!("for key = 1, {KEYS} do redis.call('SET', key, key) end");
     // As on a new unit that became the primary right after its copy: its log has none of the data.
     let mut wire = model.server(settled.primary.address).unwrap();

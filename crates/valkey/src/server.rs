@@ -327,6 +327,10 @@ impl ServerClient {
     ///
     /// As [`Self::apply_users`].
     pub async fn set_users(&self, file: &str) -> Result<(), ValkeyError> {
+        // The rest of the append-only file needs the rights that `default` has now.
+        let others = crate::configuration::without_default(file);
+        let replays = others != file && self.info().await?.loading.is_some();
+        let file = if replays { &others } else { file };
         self.connection.set_users(file).await.map(drop)
     }
 

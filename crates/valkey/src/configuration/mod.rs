@@ -29,8 +29,10 @@ pub use server::{
     AFTER_SYNC, PeerTls, SERVE_STALE, ServerSettings, StartFrom, TLS_REPLICATION,
     replica_buffer_bytes, tls_settings, without_tls,
 };
+pub(crate) use users::without_default;
 pub use users::{
-    DEFAULT_USER, added_users, hashes_in, sentinel_users, server_users, user_in, with_added_users,
+    DEFAULT_USER, added_users, for_replay, hashes_in, sentinel_users, server_users, user_in,
+    with_added_users,
 };
 
 /// Error for a setting that cannot be written to a configuration file.

@@ -51,6 +51,25 @@ pub fn server_users(current: &Credentials, previous: Option<&Credentials>) -> St
     render(SERVER, current, previous)
 }
 
+/// Returns the ACL file with which a server loads its append-only file: `default` may do everything, and is disabled.
+///
+/// The server replays transactions, and the writes of scripts, with the rights of `default`. It drops what that user may
+/// not do, and starts all the same (observed with 8.0.1).
+#[must_use]
+pub fn for_replay(file: &str) -> String {
+    format!(
+        "user default off resetpass ~* &* +@all\n{}",
+        without_default(file)
+    )
+}
+
+/// Returns an ACL file without the line of `default`.
+pub(crate) fn without_default(file: &str) -> String {
+    file.split_inclusive('\n')
+        .filter(|line| user_in(line) != "default")
+        .collect()
+}
+
 /// Returns the ACL file of a Sentinel. The `previous` passwords are also accepted.
 #[must_use]
 pub fn sentinel_users(current: &Credentials, previous: Option<&Credentials>) -> String {
