@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::{
     hooks::{self, kill, signal},
-    model::{A_UNIT, Model, Unit},
+    model::{A_UNIT, Model, Unit, call},
     pods::Net,
     programs::repository,
     python_charm,
@@ -30,18 +30,6 @@ const ONLY_BY_HAND: [(&str, &str); 3] = [
     ("backup-verify-schedule", ""),
     ("backup-log-seconds", "0"),
 ];
-
-fn call(model: &Model, unit: &Unit, command: &[&str]) -> Reply {
-    model.wait_until(command[0], A_UNIT, || {
-        match model
-            .server(unit.address)
-            .and_then(|mut it| it.call(command))
-        {
-            Ok(Reply::Refused(why)) => Err(why),
-            other => other.map_err(|error| error.to_string()),
-        }
-    })
-}
 
 fn shows(model: &Model, unit: &str, words: &str) {
     model.wait_until(words, A_UNIT * 2, || {

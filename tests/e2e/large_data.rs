@@ -6,7 +6,7 @@ use std::{
 };
 
 use testkit::{
-    model::{A_UNIT, Model, Unit},
+    model::{A_UNIT, Model, Unit, call},
     rescue::storage,
     wire::Reply,
 };
@@ -14,26 +14,13 @@ use valkey_operator::limits::{FLOW_CONTROL_PAUSE, SLOW_TO_LOAD_BYTES};
 
 const KEYS: u64 = 300;
 
-/// Sends a command, and waits until the server accepts it.
-fn ask(model: &Model, unit: &Unit, command: &[&str]) -> Reply {
-    model.wait_until(command[0], A_UNIT, || {
-        match model
-            .server(unit.address)
-            .and_then(|mut it| it.call(command))
-        {
-            Ok(Reply::Refused(why)) => Err(why),
-            other => other.map_err(|error| error.to_string()),
-        }
-    })
-}
-
 /// Writes a large data set, and returns the primary and the replicas. A snapshot of it takes minutes.
 fn fill(model: &Model) -> (Unit, Vec<Unit>) {
     let settled = model.settled(model.units().len(), A_UNIT);
     let primary = settled.primary;
     for unit in &model.units() {
         wait_for_info(model, unit, "aof_rewrite_in_progress:0");
-        ask(
+        call(
             model,
             unit,
             &["CONFIG", "SET", "auto-aof-rewrite-percentage", "0"],
@@ -41,7 +28,7 @@ fn fill(model: &Model) -> (Unit, Vec<Unit>) {
     }
     let value = "x".repeat(usize::try_from(SLOW_TO_LOAD_BYTES / (KEYS - 10)).unwrap());
     for key in 0..KEYS {
-        ask(model, &primary, &["SET", &key.to_string(), &value]);
+        call(model, &primary, &["SET", &key.to_string(), &value]);
     }
     for replica in &settled.replicas {
         wait_for_info(model, replica, &format!("keys={KEYS},"));
@@ -53,19 +40,19 @@ fn fill(model: &Model) -> (Unit, Vec<Unit>) {
 
 /// Makes a server wait that many microseconds after each key of a snapshot.
 fn set_delay(model: &Model, unit: &Unit, delay: &str) {
-    ask(model, unit, &["CONFIG", "SET", "rdb-key-save-delay", delay]);
+    call(model, unit, &["CONFIG", "SET", "rdb-key-save-delay", delay]);
 }
 
 fn wait_for_info(model: &Model, unit: &Unit, part: &str) {
     model.wait_until(part, A_UNIT, || {
-        let info = ask(model, unit, &["INFO"]).text().unwrap();
+        let info = call(model, unit, &["INFO"]).text().unwrap();
         info.contains(part).then_some(()).ok_or(info)
     });
 }
 
 /// Keeps the primary from beginning a full sync: it makes one snapshot at a time.
 fn occupy(model: &Model, primary: &Unit) {
-    ask(model, primary, &["BGSAVE"]);
+    call(model, primary, &["BGSAVE"]);
 }
 
 /// Ends that snapshot, as a server does that no longer needs it.
@@ -119,7 +106,7 @@ fn a_long_first_copy_delays_no_restart_and_a_first_log_no_removal() {
     let new = model.unit("valkey/2");
     model.configure(&[("databases", "20")]);
     model.wait_until("the replica has restarted", A_UNIT, || {
-        let count = ask(&model, &replica, &["CONFIG", "GET", "databases"]).field("databases");
+        let count = call(&model, &replica, &["CONFIG", "GET", "databases"]).field("databases");
         (count.as_deref() == Some("20"))
             .then_some(())
             .ok_or(format!("{count:?}"))
@@ -132,9 +119,9 @@ fn a_long_first_copy_delays_no_restart_and_a_first_log_no_removal() {
     // As after a full sync, the server writes its log from the beginning. That would take minutes.
     let leaving = &settled.replicas[0];
     let data = storage(&model, leaving).join("data");
-    ask(&model, leaving, &["CONFIG", "SET", "appendonly", "no"]);
+    call(&model, leaving, &["CONFIG", "SET", "appendonly", "no"]);
     set_delay(&model, leaving, "900000");
-    ask(&model, leaving, &["CONFIG", "SET", "appendonly", "yes"]);
+    call(&model, leaving, &["CONFIG", "SET", "appendonly", "yes"]);
     set_delay(&model, leaving, "0");
     model.remove_units(&[&leaving.name]);
     model.settled(2, A_UNIT);
@@ -152,11 +139,11 @@ fn a_primary_that_outruns_its_replicas_slows_down_instead_of_losing_them() {
     let settled = model.settled(3, A_UNIT * 3);
     // They acknowledge, but apply nothing.
     for replica in &settled.replicas {
-        ask(&model, replica, &["CLIENT", "PAUSE", "60000", "WRITE"]);
+        call(&model, replica, &["CLIENT", "PAUSE", "60000", "WRITE"]);
     }
     let value = "x".repeat(1 << 20);
     for _ in 0..130 {
-        ask(&model, &settled.primary, &["SET", "key", &value]);
+        call(&model, &settled.primary, &["SET", "key", &value]);
     }
     let mut wire = model.server(settled.primary.address).unwrap();
     let mut longest_write = || {
@@ -172,13 +159,13 @@ fn a_primary_that_outruns_its_replicas_slows_down_instead_of_losing_them() {
     model.wait_until("writes are held back", A_UNIT / 2, || {
         let (longest, commands) = (
             longest_write(),
-            ask(&model, &settled.primary, &["INFO", "commandstats"]),
+            call(&model, &settled.primary, &["INFO", "commandstats"]),
         );
         let held =
             longest > FLOW_CONTROL_PAUSE / 2 && commands.text().unwrap().contains("client|pause");
         held.then_some(()).ok_or(format!("{longest:?}"))
     });
-    ask(&model, &settled.replicas[0], &["CLIENT", "UNPAUSE"]);
+    call(&model, &settled.replicas[0], &["CLIENT", "UNPAUSE"]);
     model.wait_until("one fast replica is enough", A_UNIT / 2, || {
         let longest = longest_write();
         (longest < FLOW_CONTROL_PAUSE / 2)

@@ -22,7 +22,7 @@ use super::{
     names::PodNames,
     oracles,
     slots::Slot,
-    wire::{Wire, info_field},
+    wire::{Reply, Wire, info_field},
 };
 
 /// Name of the application under test.
@@ -598,6 +598,19 @@ impl Drop for Model {
             Err(error) => eprintln!("cannot destroy the model: {error}"),
         }
     }
+}
+
+/// Sends a command, and waits until the server accepts it.
+pub fn call(model: &Model, unit: &Unit, command: &[&str]) -> Reply {
+    model.wait_until(command[0], A_UNIT, || {
+        match model
+            .server(unit.address)
+            .and_then(|mut it| it.call(command))
+        {
+            Ok(Reply::Refused(why)) => Err(why),
+            other => other.map_err(|error| error.to_string()),
+        }
+    })
 }
 
 /// Returns the number of a unit.
