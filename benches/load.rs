@@ -1,13 +1,13 @@
 //! Measures an application whose primary is saturated, and prints the rows of `docs/benchmarks.md`.
 //!
 //! ```console
-//! $ cargo bench --bench load -- [PART]… [mib=100] [rounds=5] [seconds=30] [units=3,5] [values=small,large]
+//! $ cargo bench --bench load -- [PART]… [mib=100] [rounds=5] [seconds=30] [units=3,5] [values=single,small,large]
 //! ```
 //!
 //! | part | what it measures |
 //! |---|---|
-//! | `steady` | false alarms in `seconds` with small and again with large values, while snapshots and rewrites run |
-//! | `switchover` | `rounds` switchovers with small and again with large values |
+//! | `steady` | false alarms in `seconds` with each load in `values`, while snapshots and rewrites run |
+//! | `switchover` | `rounds` switchovers with each load in `values` |
 //! | `machine` | `rounds` losses of the primary's unit, and the time until it is a full member again |
 //! | `copy` | `rounds` times: the return of a crashed primary, a new unit's first copy, and its removal right afterwards |
 //! | `growth` | adding units up to each number in `units`, and one switchover and one lost unit there |
@@ -32,6 +32,9 @@ use testkit::{
 };
 
 const PARTS: [&str; 5] = ["steady", "switchover", "machine", "copy", "growth"];
+/// The names of the loads; see [`Shape`].
+const SHAPES: [&str; 3] = ["single", "small", "large"];
+
 /// How long a load runs before each switchover or failure.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// Time limit for copying gigabytes to several units.
@@ -45,7 +48,7 @@ struct Bench {
 
 fn main() {
     let (mut mib, mut rounds, mut seconds, mut sizes) = (100, 5, 30, vec![3, 5]);
-    let (mut parts, mut shapes) = (Vec::new(), "small,large".to_owned());
+    let (mut parts, mut shapes) = (Vec::new(), SHAPES.join(","));
     let number = |text: &str| text.parse::<usize>().expect("a parameter is a number");
     // Cargo adds flags of its own.
     for argument in std::env::args().skip(1).filter(|it| !it.starts_with('-')) {
@@ -54,7 +57,7 @@ fn main() {
             Some(("rounds", value)) => rounds = number(value).max(1),
             Some(("seconds", value)) => seconds = number(value).max(1),
             Some(("units", values)) => sizes = values.split(',').map(number).collect(),
-            Some(("values", value @ ("small" | "large" | "small,large"))) => {
+            Some(("values", value)) if value.split(',').all(|it| SHAPES.contains(&it)) => {
                 value.clone_into(&mut shapes);
             }
             None if PARTS.contains(&argument.as_str()) => parts.push(argument),
@@ -72,7 +75,8 @@ fn main() {
     fill(&bench.model, bench.primary().address, 2, mib);
     let used = bench.figure(&bench.primary(), "used_memory_human");
     println!("| what, with {mib} MiB of values in {used} of memory | measured |\n|---|---|");
-    for (values, shape) in [("small", Shape::small(mib)), ("large", Shape::large())] {
+    let loads = [Shape::single(), Shape::small(mib), Shape::large()];
+    for (values, shape) in SHAPES.into_iter().zip(loads) {
         if !shapes.contains(values) {
             continue;
         }
@@ -160,6 +164,7 @@ impl Bench {
     fn switch_over(&self, values: &str, shape: Shape, rounds: usize) {
         let load = Load::start(&self.model, self.primary().address, shape);
         let (mut gaps, mut usual, mut refused) = (Vec::new(), Vec::new(), 0);
+        let mut changes = Vec::new();
         for _ in 0..rounds {
             thread::sleep(WARM_UP);
             usual.push(load.period(&self.model).gap);
@@ -168,12 +173,18 @@ impl Bench {
                 eprintln!("{}", ended.message);
                 refused += 1;
             }
-            gaps.push(load.period(&self.model).gap);
+            let period = load.period(&self.model);
+            gaps.push(period.gap);
+            changes.push(period.change);
         }
         let (lost, all) = load.lost();
         self.row(
             &format!("write gap of {rounds} switchovers, {values} values"),
             &format!("{}, {refused} refused, {lost} of {all} lost", spread(gaps)),
+        );
+        self.row(
+            "the gap at the change of the primary alone",
+            &spread(changes),
         );
         self.row(
             "longest gap in the seconds before each of them",

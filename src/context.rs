@@ -122,6 +122,8 @@ pub struct JujuState {
     pub app_wanted: AppData,
     /// Whether `app` contains substitutes for lost values, so that the leader has to write them back.
     pub app_damaged: bool,
+    /// Whether this run has written the application's databag. A return to the committed values is a change then.
+    pub app_written: bool,
     /// This unit's databag.
     pub unit_bag: Databag,
     /// This unit's data that Juju commits if this hook succeeds.

@@ -108,7 +108,7 @@ async fn prepare(ctx: &mut Context, event: &Event) -> anyhow::Result<()> {
     if upgraded {
         // The watcher would go on as the old program, which the upgrade has replaced.
         apply::stop_charm_services(ctx).await?;
-        apply::take_up(ctx).await;
+        apply::update_sentinel_settings(ctx).await;
     } else {
         apply::refresh_watch(ctx).await?;
     }
@@ -139,7 +139,7 @@ async fn remove_revision(tools: &HookTools, secret: &SecretContext) -> anyhow::R
         Ok(info) => info.revision,
         // The secret is gone, with all its revisions.
         Err(error) if error.not_found() => return Ok(()),
-        Err(error) => return Err(error).context("cannot look at the secret"),
+        Err(error) => return Err(error).context("cannot read the secret"),
     };
     // Removing the last revision would remove the secret.
     if revision < newest {
@@ -165,7 +165,7 @@ async fn forward_service_logs(ctx: &Context, event: &Event) {
     ) {
         return;
     }
-    match systemd.logged_outside_hooks().await {
+    match systemd.new_service_logs().await {
         Ok(said) => {
             for Said { at, warning, text } in said {
                 if warning {

@@ -1,21 +1,53 @@
 //! Records the position of the local data once per second, so that units can compare their data after a full outage.
 
+use serde::{Deserialize, Serialize};
+
 use crate::{clients::sentinel_client, context::unix_now};
 use planner::{
     facts::{Watched, watched},
     peer_data::{Identity, Position},
 };
-use valkey::{Credentials, Role, ServerInfo};
-use workload::{Backend as _, Workload, WorkloadError};
+use valkey::{Credentials, Role, ServerInfo, configuration::Persistence};
+use workload::{Backend as _, DataPresence, Workload, WorkloadError};
+
+/// The watcher's file.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    #[serde(flatten)]
+    position: Position,
+    /// The last position at which the append-only file was complete.
+    logged: Option<Position>,
+    /// Whether writes reached no append-only file. The files do not show that.
+    #[serde(default)]
+    lacks_log: bool,
+}
 
 fn path(workload: &Workload) -> std::path::PathBuf {
     workload.layout().storage().join("position.json")
 }
 
-/// Returns the last recorded position.
-pub async fn recorded(workload: &Workload) -> Option<Position> {
+async fn read(workload: &Workload) -> Option<Record> {
     let bytes = workload.read(&path(workload)).await.ok().flatten()?;
     serde_json::from_slice(&bytes).ok()
+}
+
+/// Returns the last recorded position.
+pub async fn recorded(workload: &Workload) -> Option<Position> {
+    read(workload).await.map(|record| record.position)
+}
+
+/// Notes in `identity` if a stopped server would load less from its files than its position says.
+pub async fn compare_with_files(
+    workload: &Workload,
+    identity: &mut Identity,
+    data: &DataPresence,
+    persistence: Persistence,
+) {
+    let record = read(workload).await;
+    let loads_log = data.append_only && persistence == Persistence::Aof;
+    if data.log_is_outdated || loads_log && record.as_ref().is_some_and(|it| it.lacks_log) {
+        identity.fall_back_to(record.and_then(|record| record.logged));
+    }
 }
 
 /// Records the position of the local data.
@@ -46,13 +78,22 @@ pub async fn record(
     let named = view
         .as_ref()
         .map(|view| (view.address.host(), view.config_epoch));
-    let known = recorded(workload).await;
-    let Some(position) = watched(&seen, address, named, known.as_ref(), unix_now()) else {
+    let known = read(workload).await;
+    let last = known.as_ref().map(|known| &known.position);
+    let Some(position) = watched(&seen, address, named, last, unix_now()) else {
         return Ok(());
     };
-    workload
-        .write(&path(workload), &serde_json::to_vec(&position)?, 0o600)
-        .await?;
+    let logged = if info.persistence.aof_enabled && !info.persistence.rewrites_log() {
+        Some(position.clone())
+    } else {
+        known.and_then(|known| known.logged)
+    };
+    let record = serde_json::to_vec(&Record {
+        position,
+        logged,
+        lacks_log: info.persistence.lacks_log(),
+    })?;
+    workload.write(&path(workload), &record, 0o600).await?;
     Ok(())
 }
 

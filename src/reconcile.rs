@@ -8,7 +8,7 @@
 //!                         integrations ──→ leader's decisions ──→ databags ──→ next wake-up ──→ statuses
 //! ```
 //!
-//! [`planner::plan`] makes every decision about servers and Sentinels; `observe` only reads, `apply` only carries out.
+//! [`planner::plan`] makes every decision about servers and Sentinels; `observe` only reads, `apply` only acts.
 
 mod outcome;
 pub mod pacing;
@@ -125,7 +125,7 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<(Outcome, 
                 // Juju passes a new address on only when the hook ends, so a later hook does the waiting.
                 let may_end = *intent == Intent::Reconcile && seen.lease != Lease::Mine;
                 if may_end && seen.primary() != published {
-                    match Box::pin(valkey_client::names_former_primary(ctx, &seen)).await {
+                    match Box::pin(valkey_client::names_previous_primary(ctx, &seen)).await {
                         Some(true) => return Ok((Outcome { seen, plan }, failure)),
                         Some(false) => published = seen.primary(),
                         None => {}

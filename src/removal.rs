@@ -36,7 +36,7 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
             }
         }
         Err(_) => {
-            if let Err(error) = apply::watch_who_still_serves(ctx).await {
+            if let Err(error) = apply::keep_watching_if_active(ctx).await {
                 warn!(error = format!("{error:#}"), "Cannot start the watcher");
             }
         }
@@ -53,16 +53,16 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
 ///
 /// When the watcher cannot be stopped, or Juju or Pebble does not answer.
 pub async fn stop(ctx: &mut Context) -> anyhow::Result<()> {
-    let in_order = end_in_order(ctx).await;
+    let ended = end_services(ctx).await;
     // Whatever the result: the charm does nothing more for which the pod would have to wait.
     let released = match &ctx.workload {
         Some(workload) => workload.let_pod_end().await,
         None => Ok(()),
     };
-    in_order.and(released.context("cannot let the pod end"))
+    ended.and(released.context("cannot let the pod end"))
 }
 
-async fn end_in_order(ctx: &mut Context) -> anyhow::Result<()> {
+async fn end_services(ctx: &mut Context) -> anyhow::Result<()> {
     let gone = matches!(ctx.juju.mine.state, UnitState::Left | UnitState::Detached);
     if gone || ctx.juju.dying {
         apply::stop_charm_services(ctx).await?;

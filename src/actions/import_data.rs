@@ -20,7 +20,7 @@ use juju::{
 use planner::{Intent, Observation, bytes};
 use valkey::{
     Endpoint, Login, ServerClient,
-    import::{DataClient, DataFacts, Import, WRITES_LOOK, memory_limit, took_writes},
+    import::{DataClient, DataFacts, Import, WRITES_SAMPLE, memory_limit, took_writes},
     limits::{IMPORT_CALL_LIMIT, SERVER_PORT},
 };
 use workload::{Backend as _, Keep, Workload, limits::FREE_SPACE_MARGIN_BYTES};
@@ -108,7 +108,7 @@ pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::
     let ours = target.facts().await?;
     check(&request, &before, &ours, &workload).await?;
     if !request.missing_writes {
-        tokio::time::sleep(WRITES_LOOK).await;
+        tokio::time::sleep(WRITES_SAMPLE).await;
         let now = source
             .facts()
             .await

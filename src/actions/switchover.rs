@@ -7,7 +7,6 @@ use tokio::time::Instant;
 use crate::{
     apply,
     context::Context,
-    history,
     integrations::peers,
     limits::{
         POLL_MAX, POLL_MIN, SWITCHOVER_BUSY_LIMIT, SWITCHOVER_READY_LIMIT, SWITCHOVER_SETTLE_LIMIT,
@@ -206,13 +205,16 @@ pub async fn run(ctx: &mut Context, target: Option<&UnitName>) -> anyhow::Result
         .juju_log(LogLevel::Info, &format!("Action switchover: {step}"))
         .await?;
     let mut reasons = Vec::new();
-    if let Err(error) = apply::step(ctx, &seen, &step).await {
-        let why = error
-            .chain()
-            .find_map(|cause| cause.downcast_ref::<SwitchoverError>())
-            .map_or_else(|| format!("{error:#}"), ToString::to_string);
-        reasons.push(with_unit_names(&seen, &why));
-    }
+    let entry = apply::step(ctx, &seen, &step)
+        .await
+        .unwrap_or_else(|error| {
+            let why = error
+                .chain()
+                .find_map(|cause| cause.downcast_ref::<SwitchoverError>())
+                .map_or_else(|| format!("{error:#}"), ToString::to_string);
+            reasons.push(with_unit_names(&seen, &why));
+            None
+        });
     let after = wait_for_agreement(ctx, &choice.to).await;
     let done = after.serving().contains(&choice.to);
     peers::flush(ctx).await?;
@@ -235,13 +237,6 @@ pub async fn run(ctx: &mut Context, target: Option<&UnitName>) -> anyhow::Result
             choice.to
         ));
     }
-    let entry = ctx
-        .juju
-        .mine
-        .last_change
-        .as_deref()
-        .and_then(history::Entry::read)
-        .filter(|entry| entry.to == choice.to.as_str());
     let outcome = Outcome {
         done: true,
         from: Some(choice.from),

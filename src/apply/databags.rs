@@ -123,7 +123,10 @@ pub async fn record_position(
         }
         return Ok(());
     };
-    if let Some(identity) = seen.identity_at(&position) {
+    // A full disk must not keep a unit from publishing what is recorded already.
+    if let Some(identity) = seen.identity_at(&position)
+        && seen.local.identity.as_ref() != Some(&identity)
+    {
         workload(ctx)?.write_identity(&identity).await?;
     }
     ctx.juju.mine.position = Some(position);

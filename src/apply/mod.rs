@@ -10,7 +10,7 @@ mod users_file;
 use anyhow::Context as _;
 use tracing::info;
 
-use crate::context::Context;
+use crate::{context::Context, history::Entry};
 use planner::{
     Observation, Step,
     observation::{Lease, Storage},
@@ -18,12 +18,16 @@ use planner::{
 use valkey::Credentials;
 use workload::Workload;
 
-/// Applies one step.
+/// Applies one step. If that changes the primary, it returns the record of the change.
 ///
 /// # Errors
 ///
 /// When the step fails. Applying it again later is safe.
-pub async fn step(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Result<()> {
+pub async fn step(
+    ctx: &mut Context,
+    seen: &Observation,
+    step: &Step,
+) -> anyhow::Result<Option<Entry>> {
     let begun = tokio::time::Instant::now();
     if matches!(seen.lease, Lease::Mine | Lease::Unknown) && seen.changes_the_set(step) {
         membership::verify_lease(ctx, seen)
@@ -32,7 +36,7 @@ pub async fn step(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow:
     }
     // A step, for example saving a large data set, can take longer than the lease lasts.
     let renewal = membership::keep_lease(ctx, seen);
-    tokio::select! {
+    let change = tokio::select! {
         biased;
         lost = renewal => Err(lost),
         done = run(ctx, seen, step) => done,
@@ -40,10 +44,10 @@ pub async fn step(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow:
     .with_context(|| format!("cannot {step}"))?;
     let elapsed_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
     info!(unit = %seen.me, %step, elapsed_ms, "Step done");
-    Ok(())
+    Ok(change)
 }
 
-async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Result<()> {
+async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Result<Option<Entry>> {
     match step {
         Step::CreateUsers => databags::create_users(ctx).await,
         Step::NameDeployment => databags::name_deployment(ctx),
@@ -97,12 +101,15 @@ async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Resu
         Step::ApplySettings => replication::apply_settings(ctx).await,
         Step::Follow { primary } => replication::follow(ctx, primary).await,
         Step::Switchover { from, to, leaving } => {
-            replication::switch_over(ctx, seen, from, to, *leaving).await
+            return replication::switch_over(ctx, seen, from, to, *leaving)
+                .await
+                .map(Some);
         }
-        Step::Promote { to } => replication::promote(ctx, seen, to).await,
+        Step::Promote { to } => return replication::promote(ctx, seen, to).await.map(Some),
         Step::CompleteSwitchover { to } => replication::complete(ctx, seen, to).await,
         Step::Prune { remaining } => membership::prune(ctx, seen, remaining).await,
-    }
+    }?;
+    Ok(None)
 }
 
 /// Returns the workload, which every step that touches processes requires.
@@ -125,9 +132,9 @@ pub(crate) fn credentials(ctx: &Context) -> anyhow::Result<&Credentials> {
 pub use self::{
     databags::record_position,
     processes::{
-        delete_passwords, end_server, note_units, prepare_server, refresh_watch, renew_unit_files,
-        start_charm_service, start_watch, stop_charm_services, stop_sentinel, take_up,
-        watch_who_still_serves,
+        delete_passwords, end_server, keep_watching_if_active, note_units, prepare_server,
+        refresh_watch, renew_unit_files, start_charm_service, start_watch, stop_charm_services,
+        stop_sentinel, update_sentinel_settings,
     },
     replication::set_patience,
     sentinel_users::{

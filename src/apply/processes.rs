@@ -11,7 +11,7 @@ use crate::{
     integrations::monitoring,
     integrations::tls,
     limits::{FILE_TIME_GRAIN, POLL_MIN, SERVER_START_LIMIT},
-    peer_tls,
+    peer_tls, position,
     schedule::ScheduledReconcile,
     settings, stale_primary,
 };
@@ -33,7 +33,8 @@ use valkey::{
     trusted::is_trusted,
 };
 use workload::{
-    Backend as _, Keep, Launch, Layout, Service, ServiceStatus, Stop, Workload, WorkloadError,
+    Backend as _, DataPresence, Keep, Launch, Layout, Service, ServiceStatus, Stop, Workload,
+    WorkloadError,
     limits::{SERVER_STOP_LIMIT, SMALL_STOP_LIMIT},
     machine,
 };
@@ -198,8 +199,7 @@ pub async fn prepare_server(
             PRIVATE,
         )
         .await?;
-    // From here on, the data on disk is no longer that of a clean shutdown.
-    mark_unclean(&workload).await?;
+    mark_start(ctx, &workload, &data).await?;
     workload.begin_loading().await?;
     let launch = settings::server_launch(binary.path, &layout)
         .serving_on(ctx.juju.address.as_str(), SERVER_PORT);
@@ -229,15 +229,30 @@ async fn record_tls(workload: &Workload, digest: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn mark_unclean(workload: &Workload) -> anyhow::Result<()> {
+/// Records that the data is no longer that of a clean shutdown, and whether it is outdated: the files of a running server
+/// do not show that.
+async fn mark_start(ctx: &Context, workload: &Workload, data: &DataPresence) -> anyhow::Result<()> {
     let Some(mut identity) = workload.read_identity::<Identity>().await? else {
         return Ok(());
     };
-    let Some(position) = identity.position.as_mut().filter(|position| position.clean) else {
-        return Ok(());
-    };
-    position.clean = false;
-    workload.write_identity(&identity).await?;
+    let before = identity.clone();
+    let mut latest = identity.clone();
+    // If the record cannot be read, the older position is still true.
+    let _ = position::merge(workload, &mut latest).await;
+    position::compare_with_files(workload, &mut latest, data, ctx.options.persistence).await;
+    if latest
+        .position
+        .as_ref()
+        .is_some_and(|it| it.outdated.is_some())
+    {
+        identity = latest;
+    }
+    if let Some(position) = &mut identity.position {
+        position.clean = false;
+    }
+    if identity != before {
+        workload.write_identity(&identity).await?;
+    }
     Ok(())
 }
 
@@ -593,7 +608,7 @@ pub(super) async fn tune_sentinel(ctx: &Context) -> anyhow::Result<()> {
 ///
 /// The reconcile itself compares the settings that a running server accepts. Settings that are only read at a start
 /// take effect with the next one.
-pub async fn take_up(ctx: &Context) {
+pub async fn update_sentinel_settings(ctx: &Context) {
     let (Some(workload), Some(_)) = (&ctx.workload, &ctx.credentials) else {
         return;
     };
@@ -783,7 +798,7 @@ pub async fn start_charm_service(workload: &Workload, service: Service) -> anyho
 /// # Errors
 ///
 /// When the watcher's file cannot be written, or the watcher does not start.
-pub async fn watch_who_still_serves(ctx: &Context) -> anyhow::Result<()> {
+pub async fn keep_watching_if_active(ctx: &Context) -> anyhow::Result<()> {
     let Some(workload) = &ctx.workload else {
         return Ok(());
     };

@@ -26,22 +26,26 @@ use super::{credentials, membership::endpoints, workload};
 /// Allows or forbids the promotion of the local server.
 pub(super) async fn set_promotable(ctx: &Context, promotable: bool) -> anyhow::Result<()> {
     let client = server_client(&ctx.juju.address, credentials(ctx)?).await?;
+    let mut refusal = Ok(());
     if promotable {
         // After this acknowledgement the primary sends its writes, and no longer only lists the replica as online.
         let server = endpoint(&ctx.juju.address, SERVER_PORT)?;
         switchover::acknowledge_now(&server, credentials(ctx)?).await;
-    }
-    let priority = if promotable { "100" } else { "0" };
-    client.config_set(&[("replica-priority", priority)]).await?;
-    if promotable {
-        // A server that may become the primary has to log its writes, even if no hook runs.
+        // A server that may become the primary has to log its writes, even if no hook runs. This comes first, because
+        // the watcher tries again only until the priority is set.
         for (name, value) in &settings::wanted(ctx).await.runtime {
             if AFTER_SYNC.contains(&name.as_str()) {
-                client.config_set(&[(name, value)]).await?;
+                match client.config_set(&[(name, value)]).await {
+                    Err(error) if error.is_silent() => return Err(error.into()),
+                    // A replica without a log is still better than none.
+                    answer => refusal = refusal.and(answer),
+                }
             }
         }
     }
-    Ok(())
+    let priority = if promotable { "100" } else { "0" };
+    client.config_set(&[("replica-priority", priority)]).await?;
+    Ok(refusal?)
 }
 
 /// Applies the settings that a running server and Sentinel can change.
@@ -203,7 +207,7 @@ pub(super) async fn switch_over(
     from: &UnitName,
     to: &UnitName,
     leaving: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<history::Entry> {
     let source = endpoint(
         seen.host_of(from).context("the primary has no address")?,
         SERVER_PORT,
@@ -218,7 +222,7 @@ pub(super) async fn promote(
     ctx: &mut Context,
     seen: &Observation,
     to: &UnitName,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<history::Entry> {
     let old = seen
         .previous_primary(to)
         .context("the old primary is unknown")?;
@@ -251,7 +255,7 @@ async fn finish(
     seen: &Observation,
     record: &SwitchoverRecord,
     planned: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<history::Entry> {
     info!(
         from = %record.from, to = %record.to, path = ?record.path, pause_ms = record.phases.pause_ms,
         votes = record.tally.votes, epoch = record.tally.epoch, "The primary has changed"
@@ -259,11 +263,11 @@ async fn finish(
     let entry = history::Entry::of_record(record, planned, |host| seen.show_host(host));
     ctx.juju.mine.last_change = serde_json::to_string(&entry).ok();
     // The primary has changed already. A disk that cannot store the record does not undo that.
-    if let Err(error) = history::append(&workload(ctx)?, entry).await {
+    if let Err(error) = history::append(&workload(ctx)?, entry.clone()).await {
         warn!(
             error = format!("{error:#}"),
             "Cannot record the change of the primary"
         );
     }
-    Ok(())
+    Ok(entry)
 }

@@ -20,7 +20,7 @@ use valkey::{
 };
 use workload::{Scratch, machine::now};
 
-/// Verifies a backup and records the result beside it. Returns why it cannot be restored, if so.
+/// Verifies a backup and records the result next to it. Returns why it cannot be restored, if so.
 ///
 /// # Errors
 ///

@@ -295,7 +295,7 @@ async fn replace(
     );
     ensure!(
         needed <= room,
-        "it needs {} of memory beside the present data, but only {} are available: raise option `maxmemory`, delete data, or restore into a new application",
+        "it needs {} of memory in addition to the present data, but only {} are available: raise option `maxmemory`, delete data, or restore into a new application",
         bytes(needed),
         bytes(room)
     );

@@ -183,7 +183,7 @@ impl Worker {
                     let progress = "starting".to_owned();
                     let job = Job { request: request.clone(), backup: None, progress, switched: false, end: None };
                     self.state.borrow_mut().job = Some(job);
-                    let result = Box::pin(self.carry_out(&request)).await.map_err(|it| text_of(&it));
+                    let result = Box::pin(self.handle(&request)).await.map_err(|it| text_of(&it));
                     info!(task = %request.task, ?result, "Request ended");
                     self.tidy().await;
                     self.job(|job| job.finish(result, now()));
@@ -207,7 +207,7 @@ impl Worker {
         }
     }
 
-    async fn carry_out(&self, request: &Request) -> anyhow::Result<String> {
+    async fn handle(&self, request: &Request) -> anyhow::Result<String> {
         let store = Store::open(
             &self
                 .setup()

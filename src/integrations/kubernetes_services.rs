@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use tracing::warn;
 
 use crate::{context::Context, observe};
-use kubernetes::{self, ApiError, Change, Report, Role, Wanted, application_of_unit, pod_of_unit};
+use kubernetes::{
+    self, ApiError, Change, PodRole, Report, Wanted, application_of_unit, pod_of_unit,
+};
 use planner::{
     Observation, UnitName,
     facts::Consensus,
@@ -20,7 +22,7 @@ pub fn wanted(seen: &Observation) -> Wanted {
     let mut roles = BTreeMap::new();
     for unit in seen.units.keys() {
         let role = if primary.as_ref() == Some(unit) {
-            Some(Some(Role::Primary))
+            Some(Some(PodRole::Primary))
         } else if *unit == seen.me {
             own_role(seen, primary.is_some())
         } else if keeper {
@@ -65,19 +67,19 @@ pub(super) fn readable(server: &Server) -> bool {
     clippy::option_option,
     reason = "unknown, known to have no role, known to have this role"
 )]
-fn own_role(seen: &Observation, primary_known: bool) -> Option<Option<Role>> {
+fn own_role(seen: &Observation, primary_known: bool) -> Option<Option<PodRole>> {
     let Some(server) = seen.server(&seen.me) else {
         return (seen.local.server == Process::Stopped).then_some(None);
     };
     match &server.role {
-        observation::Role::Replica { .. } => Some(readable(server).then_some(Role::Replica)),
+        observation::Role::Replica { .. } => Some(readable(server).then_some(PodRole::Replica)),
         // Another unit is the primary, so this one is stale.
         observation::Role::Primary => primary_known.then_some(None),
     }
 }
 
 #[allow(clippy::option_option, reason = "as in `own_role`")]
-fn role_of(seen: &Observation, unit: &UnitName, primary: &UnitName) -> Option<Option<Role>> {
+fn role_of(seen: &Observation, unit: &UnitName, primary: &UnitName) -> Option<Option<PodRole>> {
     let Some(server) = seen.server(unit) else {
         // If only this unit cannot reach the other one, its role is unknown. If the primary cannot either, it has none.
         let host = seen.host_of(unit)?;
@@ -86,7 +88,7 @@ fn role_of(seen: &Observation, unit: &UnitName, primary: &UnitName) -> Option<Op
         return (!attached).then_some(None);
     };
     match &server.role {
-        observation::Role::Replica { .. } => Some(readable(server).then_some(Role::Replica)),
+        observation::Role::Replica { .. } => Some(readable(server).then_some(PodRole::Replica)),
         observation::Role::Primary => Some(None),
     }
 }
@@ -185,7 +187,7 @@ mod tests {
     fn text(wanted: &Wanted) -> String {
         let roles = wanted.roles.iter().map(|(pod, role)| {
             let number = pod.strip_prefix("valkey-").unwrap();
-            format!("{number} {}", role.map_or("-", Role::label))
+            format!("{number} {}", role.map_or("-", PodRole::label))
         });
         let mut text = roles.collect::<Vec<_>>().join(", ");
         if wanted.services {
@@ -274,7 +276,10 @@ mod tests {
     fn the_status_says_why_services_are_not_up_to_date() {
         let trust = Some("Services need `juju trust valkey --scope=cluster`");
         let forbidden = Report {
-            forbidden: vec![Change::Create(Role::Primary), Change::Create(Role::Replica)],
+            forbidden: vec![
+                Change::Create(PodRole::Primary),
+                Change::Create(PodRole::Replica),
+            ],
             ..Report::default()
         };
         let foreign = Report {

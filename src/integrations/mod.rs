@@ -12,3 +12,34 @@ pub mod peers;
 pub mod redis_interface;
 pub mod tls;
 pub mod valkey_client;
+
+use juju::{
+    SecretId, ToolError,
+    hook_tools::{SecretContent, SecretOwner, SecretSpec},
+};
+
+use crate::context::Context;
+
+/// Replaces the content of the application's `known` secret, or creates one with this label and description.
+async fn put_secret(
+    ctx: &Context,
+    known: Option<SecretId>,
+    label: &str,
+    description: &str,
+    content: &SecretContent,
+) -> Result<SecretId, ToolError> {
+    let spec = SecretSpec {
+        content: Some(content),
+        ..SecretSpec::default()
+    };
+    if let Some(id) = known {
+        return ctx.tools.secret_set(&id, &spec).await.map(|()| id);
+    }
+    let spec = SecretSpec {
+        label: Some(label),
+        description: Some(description),
+        owner: Some(SecretOwner::Application),
+        ..spec
+    };
+    ctx.tools.secret_add(&spec).await
+}

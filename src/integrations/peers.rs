@@ -51,7 +51,8 @@ pub async fn flush(context: &mut Context) -> anyhow::Result<()> {
         wanted.remove("declared-users");
     }
     let rotated = wanted.get(NUMBER_KEY) != context.juju.app_bag.get(NUMBER_KEY);
-    if context.juju.app_wanted != context.juju.app || damaged || rotated {
+    let differs = context.juju.app_wanted != context.juju.app;
+    if differs || context.juju.app_written || damaged || rotated {
         let changes = changed_keys(&context.juju.app_bag, &wanted);
         context
             .tools
@@ -59,6 +60,7 @@ pub async fn flush(context: &mut Context) -> anyhow::Result<()> {
             .await
             .context("cannot write the application's databag")?;
         context.juju.app_bag.extend(changes);
+        context.juju.app_written = true;
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ use valkey::{configuration::open_default_user, limits::SERVER_PORT};
 ///
 /// When the leadership was lost. Everything else is shown in the status, and the next hook tries again.
 pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
-    let trouble = match tell(ctx, seen).await {
+    let trouble = match publish(ctx, seen).await {
         Err(error) if ctx.tools.was_deposed() => return Err(error),
         Err(error) => format!("{error:#}"),
         Ok(()) if ctx.juju.redis_relations.is_empty() || ctx.is_open() => return Ok(()),
@@ -42,7 +42,7 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
 }
 
 /// Returns whether this unit has published another primary than the current one; `None` if that cannot be known now.
-pub(super) async fn names_former_primary(ctx: &Context, seen: &Observation) -> Option<bool> {
+pub(super) async fn names_previous_primary(ctx: &Context, seen: &Observation) -> Option<bool> {
     let Some(relation) = ctx.juju.redis_relations.first() else {
         return Some(false);
     };
@@ -52,7 +52,7 @@ pub(super) async fn names_former_primary(ctx: &Context, seen: &Observation) -> O
 }
 
 /// Publishes the address of the primary while the servers are open, and withdraws it otherwise.
-pub(super) async fn tell(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
+pub(super) async fn publish(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
     let (mut host, mut port) = (String::new(), String::new());
     if ctx.is_open() {
         // While no primary is certain, the applications keep the last one: it may come back.

@@ -28,9 +28,9 @@ use crate::{
 };
 use juju::{
     SecretId,
-    hook_tools::{PortRange, SecretContent, SecretOwner, SecretRead, SecretRef, SecretSpec},
+    hook_tools::{PortRange, SecretContent, SecretRead, SecretRef, SecretSpec},
 };
-use kubernetes::Role;
+use kubernetes::PodRole;
 use planner::{Observation, peer_data, peer_data::UnitState};
 use valkey::{
     ServerClient,
@@ -116,11 +116,7 @@ async fn keep_authority(ctx: &mut Context) -> anyhow::Result<()> {
     let others = known.map(|tls| tls.others.clone());
     // The databag can lose what the secret still has.
     let label = format!("{PEERS}.{}.app.tls_authority", ctx.juju.application);
-    let id = match ctx.tools.secret_info_get(SecretRef::Label(&label)).await {
-        Ok(info) => info.id,
-        Err(error) if error.not_found() => None,
-        Err(error) => return Err(error.into()),
-    };
+    let id = ctx.tools.secret_with_label(&label).await?;
     let old = match &id {
         Some(id) => Some(read_authority(ctx, id).await?),
         None => None,
@@ -134,22 +130,8 @@ async fn keep_authority(ctx: &mut Context) -> anyhow::Result<()> {
             let new = Authority::create(&name, key, machine::now())?;
             let pairs = [(CERTIFICATE, &new.certificate), (KEY, &new.key)];
             let content: SecretContent = pairs.into_iter().collect();
-            let spec = SecretSpec {
-                content: Some(&content),
-                ..SecretSpec::default()
-            };
-            let id = if let Some(id) = id {
-                ctx.tools.secret_set(&id, &spec).await?;
-                id
-            } else {
-                let spec = SecretSpec {
-                    label: Some(&label),
-                    description: Some("authority that issues the servers' certificates for TLS"),
-                    owner: Some(SecretOwner::Application),
-                    ..spec
-                };
-                ctx.tools.secret_add(&spec).await?
-            };
+            let description = "authority that issues the servers' certificates for TLS";
+            let id = super::put_secret(ctx, id, &label, description, &content).await?;
             info!("Created a certificate for the application's authority");
             (id, new)
         }
@@ -212,7 +194,7 @@ fn hosts(ctx: &Context) -> BTreeSet<String> {
     // The host of a pod is `<pod>.<application>-endpoints.<model>.svc.<domain of the cluster>`.
     if let Some(domain) = address.splitn(3, '.').nth(2).filter(|_| is_pod) {
         let model = domain.split('.').next().unwrap_or_default();
-        for role in Role::ALL {
+        for role in PodRole::ALL {
             let service = role.service(&ctx.juju.application);
             hosts.insert(format!("{service}.{domain}"));
             hosts.insert(format!("{service}.{model}.svc"));

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::{
     kubernetes_services::{certain_primary, readable},
-    peers, redis_interface, tls,
+    peers, put_secret, redis_interface, tls,
 };
 use crate::{
     apply::{self, PRIVATE},
@@ -28,9 +28,9 @@ use crate::{
 };
 use juju::{
     SecretId, ToolError,
-    hook_tools::{SecretContent, SecretOwner, SecretRead, SecretRef, SecretSpec},
+    hook_tools::{SecretContent, SecretRead, SecretRef, SecretSpec},
 };
-use kubernetes::Role as ServiceRole;
+use kubernetes::PodRole;
 use planner::{
     Intent, Observation, UnitName,
     peer_data::{ClientUser, Databag, EncryptedPassword, UnitState, changed_keys},
@@ -197,7 +197,7 @@ pub async fn follow_primary(ctx: &mut Context) {
 
 /// Returns whether this unit has published another primary to related applications than the current one; `None` if that
 /// cannot be known now.
-pub async fn names_former_primary(ctx: &Context, seen: &Observation) -> Option<bool> {
+pub async fn names_previous_primary(ctx: &Context, seen: &Observation) -> Option<bool> {
     let answers = ctx.juju.leads_still() && !ctx.juju.app_wanted.client_users.is_empty();
     if answers {
         let primary = Endpoints::of(ctx, seen)?.primary;
@@ -213,7 +213,7 @@ pub async fn names_former_primary(ctx: &Context, seen: &Observation) -> Option<b
             }
         }
     }
-    redis_interface::names_former_primary(ctx, seen).await
+    redis_interface::names_previous_primary(ctx, seen).await
 }
 
 /// Updates the answers within an action.
@@ -226,7 +226,7 @@ async fn answer_all(ctx: &Context, seen: &Observation) {
         for mut client in requests(ctx, &relations, &mut Vec::new()).await {
             answer(ctx, &mut client, &endpoints).await?;
         }
-        redis_interface::tell(ctx, seen).await
+        redis_interface::publish(ctx, seen).await
     };
     if let Err(error) = answered.await {
         warn!(
@@ -470,16 +470,16 @@ async fn begin_user(
     let passwords = vec![password.sha256_hex()];
     give_user(ctx, seen, name, &passwords, &resource).await?;
     may_grant(ctx, name).await?;
-    // Before the other secrets: if this fails, none is left behind.
     let encrypted = encrypt_for(ctx, client, request, &password).await?;
     let login = [("username", name), ("password", password.expose())];
+    let (login, tls) = (login.into_iter().collect(), tls::announcement(ctx));
     Ok(ClientUser {
         application: client.application.clone(),
         relation: client.relation.clone(),
         resource,
         passwords,
-        secret: share(ctx, client, &login.into_iter().collect()).await?,
-        tls_secret: share(ctx, client, &tls::announcement(ctx)).await?,
+        secret: share(ctx, client, &format!("{name}.user"), &login).await?,
+        tls_secret: share(ctx, client, &format!("{name}.tls"), &tls).await?,
         encrypted,
     })
 }
@@ -507,29 +507,25 @@ pub async fn change_passwords(
     let mut changed = Vec::new();
     let mut result = Ok(());
     for (name, user) in users {
-        match change_password(ctx, &seen, &name, user).await {
-            Ok(user) => {
-                ctx.juju.app_wanted.client_users.insert(name.clone(), user);
-                changed.push(name);
-            }
-            Err(error) => {
-                result = Err(error.context(format!("{name} keeps its password")));
-                break;
-            }
+        if let Err(error) = change_password(ctx, &seen, &name, user.clone()).await {
+            result = Err(error.context(format!("{name} keeps its password")));
+            ctx.juju.app_wanted.client_users.insert(name, user);
+            break;
         }
+        changed.push(name);
     }
-    // Juju also commits the new secrets if the action reports a failure.
     peers::flush(ctx).await?;
     answer_all(ctx, &seen).await;
     result.map(|()| changed)
 }
 
 async fn change_password(
-    ctx: &Context,
+    ctx: &mut Context,
     seen: &Observation,
     name: &str,
     mut user: ClientUser,
-) -> anyhow::Result<ClientUser> {
+) -> anyhow::Result<()> {
+    let id: SecretId = user.secret.parse().context("the secret has no valid id")?;
     let password = Password::generate()?;
     if let Some(encrypted) = user.encrypted.take() {
         user.encrypted = Some(encrypt(ctx, encrypted.key_secret, &password).await?);
@@ -537,15 +533,17 @@ async fn change_password(
     user.passwords.insert(0, password.sha256_hex());
     user.passwords.truncate(2);
     give_user(ctx, seen, name, &user.passwords, &user.resource).await?;
+    // Juju commits the secret even if the action fails, and units accept only the passwords that the databag names.
+    let users = &mut ctx.juju.app_wanted.client_users;
+    users.insert(name.to_owned(), user);
+    peers::flush(ctx).await?;
     let login = [("username", name), ("password", password.expose())];
     let content: SecretContent = login.into_iter().collect();
     let spec = SecretSpec {
         content: Some(&content),
         ..SecretSpec::default()
     };
-    let id: SecretId = user.secret.parse().context("the secret has no valid id")?;
-    ctx.tools.secret_set(&id, &spec).await?;
-    Ok(user)
+    Ok(ctx.tools.secret_set(&id, &spec).await?)
 }
 
 /// Adds a user to the servers and Sentinels of all members that answer.
@@ -641,16 +639,19 @@ struct Attempts {
     last: u64,
 }
 
-/// Creates a secret that the application can read; returns its id.
-async fn share(ctx: &Context, client: &Client, content: &SecretContent) -> anyhow::Result<String> {
+/// Puts `content` into a secret that the application can read; returns its id.
+///
+/// An attempt that failed halfway may have left a secret that no databag names. Its label, made from `name`, finds it.
+async fn share(
+    ctx: &Context,
+    client: &Client,
+    name: &str,
+    content: &SecretContent,
+) -> anyhow::Result<String> {
+    let label = format!("{ENDPOINT}.{name}.secret");
     let description = format!("for the application {}", client.application);
-    let spec = SecretSpec {
-        content: Some(content),
-        description: Some(&description),
-        owner: Some(SecretOwner::Application),
-        ..SecretSpec::default()
-    };
-    let id = ctx.tools.secret_add(&spec).await?;
+    let known = ctx.tools.secret_with_label(&label).await?;
+    let id = put_secret(ctx, known, &label, &description, content).await?;
     ctx.tools.secret_grant(&id, &client.relation, None).await?;
     Ok(id.within_model())
 }
@@ -676,7 +677,8 @@ async fn encrypt_for(
         secret.clone()
     } else {
         let key = [("encryption-key", Fernet::generate_key())];
-        share(ctx, client, &key.into_iter().collect()).await?
+        let name = format!("{}.key", client.user(request));
+        share(ctx, client, &name, &key.into_iter().collect()).await?
     };
     encrypt(ctx, key_secret, password).await.map(Some)
 }
@@ -790,13 +792,13 @@ impl Endpoints {
         if ctx.api_server().is_some() && ctx.services_exist? {
             // The host of a pod is `<pod>.<application>-endpoints.<domain>`.
             let domain = host.splitn(3, '.').nth(2)?;
-            let service = |role: ServiceRole| {
+            let service = |role: PodRole| {
                 let name = role.service(&ctx.juju.application);
                 at(&format!("{name}.{domain}"), port)
             };
-            found.primary = service(ServiceRole::Primary);
+            found.primary = service(PodRole::Primary);
             if !found.replicas.is_empty() {
-                found.replicas = service(ServiceRole::Replica);
+                found.replicas = service(PodRole::Replica);
             }
         }
         Some(found)

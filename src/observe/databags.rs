@@ -125,6 +125,7 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
         app: bags.app.clone(),
         app_wanted: bags.app,
         app_damaged: false,
+        app_written: false,
         app_bag: bags.app_bag,
         unit_bag: bags.unit_bag,
         mine: UnitData {

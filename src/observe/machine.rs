@@ -249,7 +249,11 @@ pub(super) async fn observe(
             .and_then(|identity| identity.position.as_ref())
             .is_some_and(|position| position.clean);
         let logged = data.append_only && ctx.options.persistence == Persistence::Aof;
-        local.outdated_data = data.log_is_outdated && !clean;
+        if let Some(identity) = &mut local.identity
+            && local.server == Process::Stopped
+        {
+            position::compare_with_files(workload, identity, &data, ctx.options.persistence).await;
+        }
         local.complete_data = !unreadable && (clean || logged);
     }
     if let Some(own) = sentinel_file(workload).await {

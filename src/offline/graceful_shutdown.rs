@@ -12,7 +12,8 @@ use tracing::{info, warn};
 
 use crate::{apply, context::Context, limits::POLL_MAX, observe};
 use planner::{
-    Intent, Observation, Plan, Step, facts::Consensus, invariants, observation::Role, refresh,
+    Intent, Observation,
+    shutdown::{self, Decision},
 };
 use workload::{
     limits::{GRACEFUL_SHUTDOWN_LIMIT, POD_STOP_LIMIT},
@@ -34,7 +35,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
     let workload = known.workload();
     let mut ctx = known.context(workload)?;
     let deadline = Instant::now() + GRACEFUL_SHUTDOWN_LIMIT;
-    let result = timeout_at(deadline, switch_over(&mut ctx, decide)).await;
+    let result = timeout_at(deadline, switch_over(&mut ctx, shutdown::of_machine)).await;
     if result.is_err() {
         warn!(
             limit_s = GRACEFUL_SHUTDOWN_LIMIT.as_secs(),
@@ -58,7 +59,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
 /// sufficient, the other units and the next pod do the rest.
 pub async fn of_pod(ctx: &mut Context) {
     let deadline = Instant::now() + GRACEFUL_SHUTDOWN_LIMIT;
-    let result = timeout_at(deadline, switch_over(ctx, decide_in_pod)).await;
+    let result = timeout_at(deadline, switch_over(ctx, shutdown::of_pod)).await;
     if result.is_err() {
         warn!(
             limit_s = GRACEFUL_SHUTDOWN_LIMIT.as_secs(),
@@ -90,9 +91,9 @@ async fn switch_over(ctx: &mut Context, decide: impl Fn(&Observation) -> Decisio
                     return;
                 }
                 Decision::Wait(why) => why,
-                Decision::Switchover(step) => match apply::step(ctx, &seen, &step).await {
+                Decision::Apply(step) => match apply::step(ctx, &seen, &step).await {
                     // Observe again to confirm that there is nothing left to do.
-                    Ok(()) => continue,
+                    Ok(_) => continue,
                     Err(error) => format!("{error:#}"),
                 },
             },
@@ -103,126 +104,5 @@ async fn switch_over(ctx: &mut Context, decide: impl Fn(&Observation) -> Decisio
             logged = Some(why);
         }
         sleep(POLL_MAX).await;
-    }
-}
-
-/// What a unit does when its machine or pod shuts down.
-#[derive(Debug, PartialEq, Eq)]
-enum Decision {
-    /// Nothing: it is not the primary, or no unit can take over.
-    Nothing(String),
-    /// It waits for other units, as long as there is time.
-    Wait(String),
-    /// It applies this step, which makes another unit the primary.
-    Switchover(Step),
-}
-
-/// Like [`decide`], but the server may have exited before the charm, and other units may be about to return.
-fn decide_in_pod(seen: &Observation) -> Decision {
-    let why = match decide(seen) {
-        Decision::Nothing(why) => why,
-        other => return other,
-    };
-    if seen.server(&seen.me).is_some()
-        && let Some(obstacle) = refresh::obstacle(seen)
-    {
-        return Decision::Wait(obstacle.to_string());
-    }
-    let mine =
-        matches!(seen.consensus(), Consensus::Agreed { host, .. } if host == seen.local.address);
-    let orphaned = mine && seen.server(&seen.me).is_none() && seen.serving().is_empty();
-    match seen.best_replica().filter(|to| *to != seen.me) {
-        Some(to) if orphaned && !seen.failing_over() => if_permitted(seen, Step::Promote { to }),
-        Some(_) | None => Decision::Nothing(why),
-    }
-}
-
-fn decide(seen: &Observation) -> Decision {
-    let is_active = seen
-        .server(&seen.me)
-        .is_some_and(|server| server.role == Role::Primary && server.loading.is_none());
-    if !is_active {
-        return Decision::Nothing("this unit is not the primary".to_owned());
-    }
-    let to = match seen.takeover_target(&seen.me) {
-        Ok(to) => to,
-        Err(why) => return Decision::Nothing(format!("no unit can take over: {why}")),
-    };
-    if_permitted(
-        seen,
-        Step::Switchover {
-            from: seen.me.clone(),
-            to,
-            leaving: false,
-        },
-    )
-}
-
-/// Returns the step if it breaks no invariant.
-fn if_permitted(seen: &Observation, step: Step) -> Decision {
-    let plan = Plan::Act {
-        steps: vec![step.clone()],
-        why: "the machine or pod is shutting down".to_owned(),
-    };
-    match invariants::permit(seen, &plan) {
-        Ok(()) => Decision::Switchover(step),
-        Err(breach) => Decision::Nothing(format!("refused to break an invariant: {breach}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use planner::fixture::seen;
-
-    #[test]
-    fn only_a_primary_switches_over_and_only_to_a_replica_with_all_data() {
-        for (cluster, expected) in [
-            ("me=0 0:P 1:R 2:R", "switch over from valkey/0 to valkey/1"),
-            ("me=0 0:P 1:Rs 2:R", "to valkey/2"),
-            ("me=1 0:P 1:R 2:R", "this unit is not the primary"),
-            ("me=0 0:Ps 1:R 2:R", "this unit is not the primary"),
-            (
-                "me=0 0:P",
-                "no unit can take over: no other unit is a member",
-            ),
-            ("me=0 0:P 1:X 2:X", "no unit can take over"),
-        ] {
-            let found = match decide(&seen(cluster)) {
-                Decision::Nothing(why) | Decision::Wait(why) => why,
-                Decision::Switchover(step) => step.to_string(),
-            };
-            assert!(found.contains(expected), "{cluster}: {found}");
-        }
-    }
-
-    #[test]
-    fn in_a_pod_a_replica_is_promoted_once_the_server_is_gone() {
-        for (cluster, expected) in [
-            ("me=0 0:P 1:R 2:R", "switch over from valkey/0 to valkey/1"),
-            ("me=0 0:Xs names=0 1:Ro 2:Ro", "promote valkey/1"),
-            ("me=1 0:P 1:R 2:R", "this unit is not the primary"),
-            ("me=1 0:P 1:Rs 2:R", "this unit is not the primary"),
-            // Another primary was elected in the meantime.
-            ("me=0 0:Xs names=1 1:P 2:R", "this unit is not the primary"),
-            // Too few Sentinels confirm who the primary is.
-            ("me=0 0:Xs names=0 1:X 2:Ro", "this unit is not the primary"),
-            // Other units are away and may be about to return. Without them, no unit could accept writes.
-            ("me=0 0:P 1:X 2:X", "wait: "),
-            ("me=1 0:P 1:R 2:X", "wait: "),
-            ("me=1 0:P 1:R 2:Rz", "wait: "),
-            ("me=0 0:P 1:R 2:X", "switch over from valkey/0 to valkey/1"),
-            (
-                "me=0 0:P",
-                "no unit can take over: no other unit is a member",
-            ),
-        ] {
-            let found = match decide_in_pod(&seen(cluster)) {
-                Decision::Nothing(why) => why,
-                Decision::Wait(why) => format!("wait: {why}"),
-                Decision::Switchover(step) => step.to_string(),
-            };
-            assert!(found.contains(expected), "{cluster}: {found}");
-        }
     }
 }

@@ -152,6 +152,7 @@ impl Known {
             app_wanted: app.clone(),
             app,
             app_damaged: false,
+            app_written: false,
             unit_bag: BTreeMap::new(),
             mine: self.mine,
             dying: false,

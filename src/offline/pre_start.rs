@@ -50,7 +50,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
                     return Ok(());
                 }
                 Decision::Promote(step, why) => match apply::step(&mut ctx, &seen, &step).await {
-                    Ok(()) => why,
+                    Ok(_) => why,
                     Err(error) => format!("{error:#}"),
                 },
                 Decision::Wait(why) => why,

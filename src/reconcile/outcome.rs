@@ -27,7 +27,7 @@ pub(super) fn refusal(me: &UnitName, plan: &Plan, failure: Option<Failure>) -> a
     match (failure, plan.reason()) {
         (Some(failure), _) => failure
             .error
-            .context(format!("{me} cannot leave: {} did not work", failure.step)),
+            .context(format!("{me}: removal blocked: cannot {}", failure.step)),
         (None, Some(reason)) => anyhow::anyhow!("{me}: {reason}"),
         (None, None) => anyhow::anyhow!("{me} has not finished leaving in time"),
     }

@@ -161,6 +161,7 @@ mod tests {
             epoch,
             primary,
             clean: false,
+            outdated: None,
             recorded_at: 1,
         };
         for (last, since, expected) in [

@@ -30,7 +30,7 @@ pub(super) async fn report(file: &WatchFile, server: &LocalServer<'_>) {
     let Some(port) = file.health_port else {
         return pending().await;
     };
-    let (latest, seen) = watch::channel(Seen::default());
+    let (latest, seen) = watch::channel(LastAnswer::default());
     let local = Local {
         seen,
         wanted: server.wanted(),
@@ -74,7 +74,7 @@ impl Pages for Local {
 /// What the thread knows of the local server.
 #[derive(Clone)]
 struct Local {
-    seen: watch::Receiver<Seen>,
+    seen: watch::Receiver<LastAnswer>,
     /// Ends the watcher's pause before its next question.
     wanted: Arc<Notify>,
 }
@@ -82,7 +82,8 @@ struct Local {
 impl Local {
     /// Returns the state of the server, or `None` if it is not running or has not answered for too long.
     async fn server(mut self) -> Option<Server> {
-        let is_fresh = |seen: &Seen| running_time().saturating_sub(seen.heard_at) <= HEALTH_FRESH;
+        let is_fresh =
+            |seen: &LastAnswer| running_time().saturating_sub(seen.heard_at) <= HEALTH_FRESH;
         if !is_fresh(&self.seen.borrow()) {
             self.wanted.notify_one();
             // A server that is busy or frozen does not answer in time.
@@ -96,7 +97,7 @@ impl Local {
 
 /// The last answer of the local server.
 #[derive(Debug, Clone, Default)]
-struct Seen {
+struct LastAnswer {
     /// When the watcher last heard from the server, or found that it is silent, busy or not running.
     heard_at: Duration,
     answered_at: Duration,
@@ -317,11 +318,11 @@ mod tests {
     }
 
     /// Listens on a free port with a primary that answered at `heard_at`.
-    async fn listening(heard_at: Duration) -> (u16, watch::Sender<Seen>, Arc<Notify>) {
+    async fn listening(heard_at: Duration) -> (u16, watch::Sender<LastAnswer>, Arc<Notify>) {
         let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = port.local_addr().unwrap().port();
         let server = Some(server("primary"));
-        let (latest, seen) = watch::channel(Seen {
+        let (latest, seen) = watch::channel(LastAnswer {
             heard_at,
             answered_at: heard_at,
             server,

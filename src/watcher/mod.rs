@@ -165,7 +165,7 @@ async fn announcements(
                     if let Some(host) = introduced(&event)
                         && units::note_unknown_peer(workload, address, host).await
                     {
-                        waker.wake("Sentinel was told of a host that is not a unit");
+                        waker.wake("Sentinel has learned of a host that is not a unit");
                     }
                     if is_replacement(workload, &event, address).await {
                         replaced.notify_one();

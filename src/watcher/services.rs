@@ -14,7 +14,7 @@ use crate::{
     context::WatchFile,
     limits::SERVICES_PERIOD,
 };
-use kubernetes::{self, Access, Role, Wanted, application_of_unit, pod_of_host, pod_of_unit};
+use kubernetes::{self, Access, PodRole, Wanted, application_of_unit, pod_of_host, pod_of_unit};
 use valkey::{Credentials, Role as ServerRole, ServerInfo};
 use workload::{Backend as _, Service, Workload};
 
@@ -129,7 +129,7 @@ fn wanted(
     match info {
         Some(info) if info.role == ServerRole::Primary && info.loading.is_none() => {
             if primary.as_ref() == Some(&me) {
-                roles.insert(me.clone(), Some(Role::Primary));
+                roles.insert(me.clone(), Some(PodRole::Primary));
                 services = true;
             } else if primary.is_some() {
                 roles.insert(me.clone(), None);
@@ -139,7 +139,7 @@ fn wanted(
             let syncing = info.link.as_ref().is_some_and(|link| link.sync.is_some());
             let readable = info.loading.is_none() && !syncing;
             // Sentinel may name this server although it is still loading or not promoted yet.
-            roles.insert(me.clone(), readable.then_some(Role::Replica));
+            roles.insert(me.clone(), readable.then_some(PodRole::Replica));
         }
         None if stopped => {
             roles.insert(me.clone(), None);
@@ -147,7 +147,7 @@ fn wanted(
         None => {}
     }
     if let Some(primary) = primary.filter(|primary| *primary != me) {
-        roles.insert(primary, Some(Role::Primary));
+        roles.insert(primary, Some(PodRole::Primary));
     }
     Wanted {
         application: application.to_owned(),
@@ -207,7 +207,7 @@ mod tests {
             );
             let roles = found.roles.iter().map(|(pod, role)| {
                 let number = pod.strip_prefix("valkey-").unwrap();
-                format!("{number} {}", role.map_or("-", Role::label))
+                format!("{number} {}", role.map_or("-", PodRole::label))
             });
             let mut text = roles.collect::<Vec<_>>().join(", ");
             if found.services {

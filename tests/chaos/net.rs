@@ -25,6 +25,9 @@ use testkit::{
     writes::lock,
 };
 
+/// Held by whoever removes leftovers, or makes some on purpose.
+pub static SWEEP: Mutex<()> = Mutex::new(());
+
 /// Prefix of all names that these tests create.
 const MARK: &str = "vochaos";
 /// Directory of the named network namespaces.
@@ -91,7 +94,10 @@ impl Net {
                 "the chaos tests need `{tool}`: install iproute2, util-linux and mount"
             );
         }
-        remove_leftovers();
+        {
+            let _sweep = lock(&SWEEP);
+            remove_leftovers();
+        }
         let prefix = own_name(MARK);
         let folder = tempfile::Builder::new()
             .prefix(&format!("{prefix}-"))

@@ -17,7 +17,7 @@ use testkit::{
     model::{Model, SERVER_PORT},
     wire::{Reply, Wire},
     writes::{
-        Found, act_as_client, ask_sentinel, is_primary, lock, longest_gap, look_for, payload,
+        Found, act_as_client, ask_sentinel, find_keys, is_primary, lock, longest_gap, payload,
     },
 };
 
@@ -202,7 +202,7 @@ impl Drop for Writers {
 /// Returns the writes that are missing on a server.
 pub fn missing(wire: &mut Wire, writes: &[Acknowledged]) -> Vec<Acknowledged> {
     let keys: Vec<String> = writes.iter().map(key).collect();
-    let found = look_for(wire, &keys);
+    let found = find_keys(wire, &keys);
     writes
         .iter()
         .zip(found)

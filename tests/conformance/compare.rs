@@ -50,9 +50,20 @@ async fn expected(name: &str, steps: &[Do]) -> Vec<(Do, Expected)> {
     all
 }
 
-/// Runs a script on both sides, prints all results, and returns the differences.
-async fn compare(program: &std::path::Path, name: &str, steps: &[Do]) -> Vec<String> {
-    let expected = expected(name, steps).await;
+/// A script, and what the models return for its steps.
+struct Case {
+    name: &'static str,
+    steps: Vec<Do>,
+    expected: Vec<(Do, Expected)>,
+}
+
+/// Runs a script on real processes, prints all results, and returns the differences.
+async fn compare(program: &Path, case: &Case) -> Vec<String> {
+    let Case {
+        name,
+        steps,
+        expected,
+    } = case;
     let mut real = Real::new(program.to_owned()).await;
     let seen = run(name, &mut real, steps).await;
     let mut wrong = Vec::new();
@@ -83,14 +94,14 @@ async fn compare(program: &std::path::Path, name: &str, steps: &[Do]) -> Vec<Str
 }
 
 /// Compares a script; a step that does not come about in time counts as a difference, too.
-async fn attempt(program: &Path, name: &str, steps: &[Do]) -> Vec<String> {
+async fn attempt(program: &Path, case: &Case) -> Vec<String> {
     use futures::FutureExt as _;
-    let played = std::panic::AssertUnwindSafe(compare(program, name, steps)).catch_unwind();
+    let played = std::panic::AssertUnwindSafe(compare(program, case)).catch_unwind();
     played.await.unwrap_or_else(|panic| {
         let message = panic
             .downcast_ref::<String>()
             .map_or("it ended early", String::as_str);
-        vec![format!("{name}: {message}")]
+        vec![format!("{}: {message}", case.name)]
     })
 }
 
@@ -100,10 +111,17 @@ async fn compare_all(program: PathBuf, scripts: Vec<(&'static str, Vec<Do>)>) {
     const AT_A_TIME: usize = 5;
     let only = std::env::var("CONFORMANCE_ONLY").unwrap_or_default();
     let scripts = scripts.into_iter().filter(|(name, _)| name.contains(&only));
-    let runs = scripts.map(|(name, steps)| {
-        let program = program.clone();
-        async move { attempt(&program, name, &steps).await }
-    });
+    // The models never yield, so they would hold up the scripts that run in real time.
+    let mut cases = Vec::new();
+    for (name, steps) in scripts {
+        let expected = expected(name, &steps).await;
+        cases.push(Case {
+            name,
+            steps,
+            expected,
+        });
+    }
+    let runs = cases.iter().map(|case| attempt(&program, case));
     let wrong: Vec<String> = futures::stream::iter(runs)
         .buffer_unordered(AT_A_TIME)
         .collect::<Vec<_>>()

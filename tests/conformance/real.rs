@@ -1,22 +1,23 @@
 //! Runs scripts on real servers and Sentinels.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use redis::aio::MultiplexedConnection;
+use tokio::time::timeout;
 use valkey::configuration::StartFrom;
 use valkey::heartbeat::Heartbeats;
 use valkey::hello::Hello;
-use valkey::limits::SERVER_PORT;
 use valkey::server::ShutdownSave;
-use valkey::{Endpoint, InternalUser, Role};
+use valkey::{Endpoint, Role};
 
 use crate::partition;
 use crate::script::{Do, SentinelState, ServerState, World};
-use testkit::valkey_cluster::{Cluster, eventually};
+use testkit::valkey_cluster::{Cluster, PATIENCE, Process, eventually};
 
-/// Longest until a write is answered.
-const ANSWER: Duration = Duration::from_millis(500);
+/// How long a process that the script has killed or frozen is given to answer. Any other one is given [`PATIENCE`].
+const SILENCE: Duration = Duration::from_millis(500);
 
 /// Longest that a write to a frozen server waits for it to wake.
 const LATE: Duration = Duration::from_secs(60);
@@ -26,6 +27,8 @@ pub struct Real {
     cluster: Cluster,
     start: Instant,
     epoch: u64,
+    /// Ids of the processes that the script has killed or frozen.
+    silenced: BTreeSet<u32>,
     /// Keys that were acknowledged.
     acknowledged: Vec<String>,
     written: u32,
@@ -52,6 +55,7 @@ impl Real {
             cluster,
             start: Instant::now(),
             epoch: 0,
+            silenced: BTreeSet::new(),
             acknowledged: Vec::new(),
             written: 0,
             writers: vec![None, None, None],
@@ -79,32 +83,40 @@ impl Real {
             .unwrap_or(usize::MAX)
     }
 
+    fn limit(&self, process: &Process) -> Duration {
+        if self.silenced.contains(&process.id()) {
+            SILENCE
+        } else {
+            PATIENCE
+        }
+    }
+
+    /// Returns the answer of a process. Only one that the script has killed or frozen may leave it out.
+    async fn answer<T>(
+        &self,
+        process: &Process,
+        question: impl AsyncFn() -> Option<T>,
+    ) -> Option<T> {
+        if self.silenced.contains(&process.id()) {
+            return timeout(SILENCE, question()).await.ok()?;
+        }
+        let once = || async { timeout(PATIENCE, question()).await.ok()? };
+        Some(eventually("a running process answers", PATIENCE, once).await)
+    }
+
     async fn connect(&self, unit: usize) -> Option<MultiplexedConnection> {
-        use redis::IntoConnectionInfo as _;
-        let user = InternalUser::CharmedOperator;
-        let settings = redis::RedisConnectionInfo::default()
-            .set_username(user.name())
-            .set_password(self.cluster.credentials.password(user).expose())
-            .set_skip_set_lib_name();
-        let host = self.cluster.nodes[unit].server.host().to_owned();
-        let info = (host, SERVER_PORT)
-            .into_connection_info()
-            .ok()?
-            .set_redis_settings(settings);
-        let client = redis::Client::open(info).ok()?;
-        let connecting = client.get_multiplexed_async_connection();
-        tokio::time::timeout(ANSWER, connecting).await.ok()?.ok()
+        let connecting = || self.cluster.try_connection(unit);
+        self.answer(self.process(unit, false), connecting).await
     }
 
     async fn ask<T: redis::FromRedisValue>(&self, unit: usize, words: &[&str]) -> Option<T> {
-        let mut connection = self.connect(unit).await?;
-        let mut command = redis::cmd(words.first()?);
-        command.arg(&words[1..]);
-        let asked = command.query_async::<T>(&mut connection);
-        tokio::time::timeout(Duration::from_secs(3), asked)
-            .await
-            .ok()?
-            .ok()
+        self.answer(self.process(unit, false), async || {
+            let mut connection = self.cluster.try_connection(unit).await?;
+            let mut command = redis::cmd(words[0]);
+            command.arg(&words[1..]);
+            command.query_async(&mut connection).await.ok()
+        })
+        .await
     }
 
     fn start(&mut self, unit: usize, of: Option<usize>, from: StartFrom) {
@@ -192,7 +204,7 @@ impl Real {
         )
     }
 
-    fn process(&self, unit: usize, sentinel: bool) -> &testkit::valkey_cluster::Process {
+    fn process(&self, unit: usize, sentinel: bool) -> &Process {
         let node = &self.cluster.nodes[unit];
         let process = if sentinel {
             &node.sentinel_process
@@ -200,6 +212,31 @@ impl Real {
             &node.server_process
         };
         process.as_ref().expect("the process was started")
+    }
+
+    fn freeze(&mut self, unit: usize, sentinel: bool) {
+        let process = self.process(unit, sentinel);
+        process.signal("STOP");
+        self.silenced.insert(process.id());
+    }
+
+    fn thaw(&mut self, unit: usize, sentinel: bool) {
+        let process = self.process(unit, sentinel);
+        process.signal("CONT");
+        self.silenced.remove(&process.id());
+    }
+
+    fn kill(&mut self, unit: usize, sentinel: bool) {
+        let node = &mut self.cluster.nodes[unit];
+        let process = if sentinel {
+            &mut node.sentinel_process
+        } else {
+            self.writers[unit] = None;
+            &mut node.server_process
+        };
+        let process = process.as_mut().expect("the process was started");
+        process.kill();
+        self.silenced.insert(process.id());
     }
 
     fn cut_off(&self, unit: usize) {
@@ -212,14 +249,7 @@ impl Real {
     /// Starts, stops or freezes a process; returns whether `act` is such a step.
     async fn act_on_process(&mut self, act: Do) -> bool {
         match act {
-            Do::Kill(unit) => {
-                self.cluster.nodes[unit]
-                    .server_process
-                    .as_mut()
-                    .expect("the process was started")
-                    .kill();
-                self.writers[unit] = None;
-            }
+            Do::Kill(unit) => self.kill(unit, false),
             Do::Start(unit, of) => self.start(unit, of, StartFrom::Persistence),
             Do::StartEmpty(unit) => {
                 let dir = self.cluster.nodes[unit].dir.clone();
@@ -236,22 +266,13 @@ impl Real {
                     stopped.await.ok()
                 })
                 .await;
-                self.cluster.nodes[unit]
-                    .server_process
-                    .as_mut()
-                    .expect("the process was started")
-                    .kill();
-                self.writers[unit] = None;
+                self.kill(unit, false);
             }
-            Do::Freeze(unit) => self.process(unit, false).signal("STOP"),
-            Do::Thaw(unit) => self.process(unit, false).signal("CONT"),
-            Do::FreezeSentinel(unit) => self.process(unit, true).signal("STOP"),
-            Do::ThawSentinel(unit) => self.process(unit, true).signal("CONT"),
-            Do::StopSentinel(unit) => self.cluster.nodes[unit]
-                .sentinel_process
-                .as_mut()
-                .expect("the process was started")
-                .kill(),
+            Do::Freeze(unit) => self.freeze(unit, false),
+            Do::Thaw(unit) => self.thaw(unit, false),
+            Do::FreezeSentinel(unit) => self.freeze(unit, true),
+            Do::ThawSentinel(unit) => self.thaw(unit, true),
+            Do::StopSentinel(unit) => self.kill(unit, true),
             Do::StartSentinel(unit) => {
                 self.cluster.start_sentinel(unit, 0, 2);
                 self.tune(unit).await;
@@ -278,12 +299,13 @@ impl Real {
         }
         self.written += 1;
         let key = format!("key-{}", self.written);
+        let limit = self.limit(self.process(unit, false));
         let Some(writer) = &mut self.writers[unit] else {
             return Err("no answer".to_owned());
         };
         let mut set = redis::cmd("SET");
         set.arg(&key).arg(1);
-        match tokio::time::timeout(ANSWER, set.query_async::<()>(writer)).await {
+        match timeout(limit, set.query_async::<()>(writer)).await {
             Ok(Ok(())) => {
                 self.acknowledged.push(key);
                 Ok(())
@@ -375,7 +397,7 @@ impl World for Real {
                 getack.arg("GETACK").arg("*");
                 let asked = getack.query_async::<()>(&mut connection);
                 // The server sends no answer to it.
-                let _ = tokio::time::timeout(Duration::from_millis(100), asked).await;
+                let _ = timeout(Duration::from_millis(100), asked).await;
             }
             Do::Hello(unit) => self.hello(unit).await,
             Do::CutOff(unit) => self.cut_off(unit),
@@ -387,12 +409,12 @@ impl World for Real {
                 };
                 self.written += 1;
                 let key = format!("key-{}", self.written);
+                writer.set_response_timeout(LATE);
                 self.later.push(tokio::spawn(async move {
                     let mut set = redis::cmd("SET");
                     set.arg(&key).arg(1);
-                    let asked = set.query_async::<()>(&mut writer);
-                    let answer = tokio::time::timeout(LATE, asked).await;
-                    matches!(answer, Ok(Ok(()))).then_some(key)
+                    let answer = set.query_async::<()>(&mut writer).await;
+                    answer.is_ok().then_some(key)
                 }));
             }
             other => panic!("{other:?} is no act"),
@@ -433,7 +455,7 @@ impl World for Real {
     }
 
     async fn sentinel(&mut self, unit: usize) -> Option<SentinelState> {
-        let state = async {
+        self.answer(self.process(unit, true), async || {
             let client = self.cluster.try_sentinel(unit).await?;
             let view = client.primary().await.ok()??;
             let named = client.primary_address().await.ok()??;
@@ -451,10 +473,8 @@ impl World for Real {
                 listed: (others.len(), replicas.len()),
                 priorities: replicas.iter().map(|replica| replica.priority).collect(),
             })
-        };
-        tokio::time::timeout(Duration::from_secs(1), state)
-            .await
-            .ok()?
+        })
+        .await
     }
 
     async fn write(&mut self, unit: usize) -> String {
@@ -470,7 +490,7 @@ impl World for Real {
             .ask(unit, &["KEYS", "key-*"])
             .await
             .expect("the server answers");
-        let held: std::collections::BTreeSet<String> = keys.into_iter().collect();
+        let held: BTreeSet<String> = keys.into_iter().collect();
         self.acknowledged
             .iter()
             .filter(|key| !held.contains(*key))
@@ -480,4 +500,19 @@ impl World for Real {
     fn units(&self) -> usize {
         self.cluster.nodes.len()
     }
+}
+
+#[tokio::test]
+async fn only_a_server_that_the_script_froze_counts_as_silent() {
+    let mut real = Real::new(testkit::valkey_cluster::server_program()).await;
+    real.process(1, false).signal("STOP");
+    let stall = async {
+        tokio::time::sleep(SILENCE * 4).await;
+        real.process(1, false).signal("CONT");
+    };
+    let (answer, ()) = tokio::join!(real.ask::<String>(1, &["PING"]), stall);
+    assert_eq!(answer.as_deref(), Some("PONG"));
+
+    real.act(Do::Freeze(1)).await;
+    assert_eq!(real.server(1).await, None);
 }

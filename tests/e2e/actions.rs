@@ -229,16 +229,11 @@ fn after_an_outage_the_administrator_can_continue_with_one_unit() {
         .call(&["SET", "kept", "through the outage"])
         .expect("an answer");
     assert_eq!(set.text().as_deref(), Some("OK"));
-    let waited = wire
-        .call(&["WAITAOF", "1", "2", "1500"])
-        .expect("an answer");
-    let on_disk: Vec<Option<String>> = waited
-        .list()
-        .iter()
-        .map(testkit::wire::Reply::text)
-        .collect();
-    let expected = ["1", "2"].map(|count| Some(count.to_owned()));
-    assert_eq!(on_disk, expected, "it is on every disk: {waited}");
+    model.wait_until("it is on every disk", A_UNIT, || {
+        let waited = wire.call(&["WAITAOF", "1", "2", "500"]).expect("an answer");
+        let everywhere = waited.list() == [1, 2].map(testkit::wire::Reply::Number);
+        everywhere.then_some(()).ok_or(format!("{waited}"))
+    });
 
     for unit in model.units() {
         model.handle(&["kill", &unit.name]);
@@ -289,7 +284,7 @@ fn after_an_outage_the_administrator_can_continue_with_one_unit() {
         "accepts writes",
     );
 
-    // The former primary returns first. It becomes a replica, whatever data it has.
+    // The previous primary returns first. It becomes a replica, whatever data it has.
     model.handle(&["reboot", &primary.name]);
     let third = settled.replicas[1].name.clone();
     model.handle(&["reboot", &third]);

@@ -288,7 +288,7 @@ fn a_restore_checks_first_and_can_be_undone() {
     refused(
         &model,
         &format!("restore backup-id={foreign}"),
-        "of memory beside the present data",
+        "of memory in addition to the present data",
     );
     limit("");
     assert_eq!(

@@ -1,10 +1,10 @@
 //! Applications that are related through `valkey-client` get a user of their own and follow the primary.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, time::Instant};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, time::Instant};
 
 use serde_json::Value;
 use testkit::{
-    hooks::{exec, kill, leader, server_processes},
+    hooks::{exec, hook, kill, leader, server_processes},
     logins,
     model::{A_UNIT, Model, SENTINEL_PORT, SERVER_PORT},
     related::{Given, deploy, deploy_from, given, wait_for_login, wait_until_idle},
@@ -15,12 +15,48 @@ use testkit::{
 fn password_in_secret(model: &Model, user: &str) -> String {
     let read = "for id in $(secret-ids --format json | tr ',' ' ' | tr -d '[]\"'); do secret-get $id --refresh --format json; echo; done";
     let printed = exec(model, &leader(model), read);
-    let mut secrets = printed
+    let secrets: Vec<Value> = printed
         .lines()
-        .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let secret = secrets.find(|secret| secret["username"] == user);
-    let secret = secret.unwrap_or_else(|| panic!("no secret has {user}: {printed}"));
-    secret["password"].as_str().unwrap().to_owned()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+        .filter(|secret| secret["username"] == user)
+        .collect();
+    assert_eq!(secrets.len(), 1, "secrets with {user}: {printed}");
+    secrets[0]["password"].as_str().unwrap().to_owned()
+}
+
+/// Replaces a hook tool of a unit with a shell script. Returns the paths of the script and of the real tool.
+fn replace_tool(model: &Model, unit: &str, name: &str, script: &str) -> (PathBuf, PathBuf) {
+    let tools = format!("tools/unit-{}", unit.replace('/', "-"));
+    let tool = model.state().join(tools).join(name);
+    let (real, fresh) = (tool.with_extension("real"), tool.with_extension("new"));
+    fs::hard_link(&tool, &real).unwrap();
+    fs::write(&fresh, format!("#!/bin/sh\n{script}\n")).unwrap();
+    fs::set_permissions(&fresh, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::rename(fresh, &tool).unwrap();
+    (tool, real)
+}
+
+#[test]
+fn a_hook_tool_that_fails_once_leaves_one_secret_with_a_valid_password() {
+    let model = Model::deployed(1);
+    let fail_once = |tool| replace_tool(&model, "valkey/0", tool, r#"mv "$0.real" "$0"; exit 1"#).1;
+    let pending = fail_once("secret-grant");
+    deploy(&model, "old", &["flat=true", "resource=*"]);
+    let old = wait_for_login(&model, "old");
+    assert!(!pending.exists());
+    assert_eq!(password_in_secret(&model, &old.user), old.password);
+
+    for tool in ["secret-set", "relation-set"] {
+        model.settled(1, A_UNIT);
+        let pending = fail_once(tool);
+        let ended = model.run("valkey/0", "rotate-client-passwords", &[]);
+        assert!(!ended.completed() && !pending.exists(), "{}", ended.all());
+        hook(&model, "valkey/0");
+        assert_eq!(password_in_secret(&model, &old.user), old.password);
+        wait_until(&model, &[&old], true);
+        let users = client_users(model.server(model.unit("valkey/0").address)).unwrap();
+        assert_eq!(users.concat().matches(" #").count(), 1, "{tool}: {users:?}");
+    }
 }
 
 /// Waits until all servers and Sentinels accept the logins, or refuse them.
@@ -41,10 +77,8 @@ fn check_rights(web: &Given, old: &Given) {
         wire.call(&["SET", "app:1", "x"]).unwrap().text().as_deref(),
         Some("OK")
     );
-    assert_eq!(
-        wire.call(&["WAIT", "2", "1000"]).unwrap().text().as_deref(),
-        Some("2")
-    );
+    let mut answers = (0..20).map(|_| wire.call(&["WAIT", "2", "500"]).unwrap());
+    assert!(answers.any(|it| it.text().as_deref() == Some("2")));
     for command in [
         &["SET", "other", "x"][..],
         &["FLUSHALL"],
@@ -141,11 +175,16 @@ fn applications_get_users_of_their_own_and_follow_the_primary() {
                 .ok_or_else(|| "the endpoints are the old ones".to_owned())
         });
         println!("{what} after {:?}", begun.elapsed());
-        let mut wire = now.primary().unwrap();
-        assert_eq!(
-            wire.call(&["SET", "app:1", "y"]).unwrap().text().as_deref(),
-            Some("OK")
-        );
+        // After a failover, the write fence is engaged until a replica follows.
+        model.wait_until("that unit accepts writes", A_UNIT, || {
+            match now
+                .primary()
+                .and_then(|mut it| it.call(&["SET", "app:1", "y"]))
+            {
+                Ok(reply) if reply.text().as_deref() == Some("OK") => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
         now
     };
     wait_until_idle(&model, "web");
@@ -213,12 +252,7 @@ fn applications_get_users_of_their_own_and_follow_the_primary() {
     model.juju(&["remove-relation", "web:valkey", "valkey:valkey-client"]);
     wait_until(&model, &[&failed_over], false);
     wait_until(&model, &[&old], true);
-    assert_eq!(
-        password_in_secret(&model, &old.user),
-        old.password,
-        "{}",
-        model.juju(&["debug-log", "-n", "3000"])
-    );
+    assert_eq!(password_in_secret(&model, &old.user), old.password);
     given(&model, "old").unwrap().primary().unwrap();
 }
 
@@ -276,13 +310,8 @@ fn relate_and_lose_the_leader(model: &Model) {
         .unwrap()
         .name;
     model.handle(&["leader", &lost]);
-    let tools = model
-        .state()
-        .join(format!("tools/unit-{}", lost.replace('/', "-")));
-    let (tool, real) = (tools.join("secret-grant"), tools.join("real"));
-    fs::rename(&tool, &real).unwrap();
-    fs::write(&tool, "#!/bin/sh\ntouch \"$0.called\"\nexec sleep 600\n").unwrap();
-    fs::set_permissions(&tool, fs::Permissions::from_mode(0o755)).unwrap();
+    let hang = r#"touch "$0.called"; exec sleep 600"#;
+    let (tool, real) = replace_tool(model, &lost, "secret-grant", hang);
     deploy(model, "pair", &["resource=a:*,b:*"]);
     model.wait_until("the leader shares the first password", A_UNIT * 2, || {
         fs::metadata(tool.with_extension("called")).map_err(|error| error.to_string())

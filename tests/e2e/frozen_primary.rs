@@ -180,101 +180,6 @@ fn a_frozen_unit_becomes_a_replica_when_it_wakes() {
     writers.expect_lost_at_most(4 * IN_FLIGHT, &model, &settled.primary);
 }
 
-/// Connections that keep a healthy primary busy with large values.
-const BUSY_CONNECTIONS: usize = 20;
-
-/// How long they write as fast as they can.
-const BUSY_FOR: Duration = Duration::from_secs(6);
-
-/// Time between the writes of each connection after that: a load that replicas on a small machine can follow.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// How long they write more slowly before the switchover.
-const CALM: Duration = Duration::from_secs(3);
-
-/// Writes large values until the server is no longer the primary. Returns how many writes it accepted, and when it
-/// refused others.
-fn write_large_values(mut wire: Wire, number: usize, begun: Instant) -> (usize, Vec<Instant>) {
-    // 100 KB to 1 MB, another size on each connection.
-    let value = "x".repeat(100_000 + number * 900_000 / BUSY_CONNECTIONS);
-    let key = format!("busy:{number}");
-    let (mut taken, mut refused) = (0, Vec::new());
-    let deadline = Instant::now() + A_UNIT * 2;
-    while Instant::now() < deadline {
-        if begun.elapsed() > BUSY_FOR {
-            thread::sleep(PAUSE);
-        }
-        match wire.call(&["SET", &key, &value]) {
-            Ok(Reply::Text(_)) => taken += 1,
-            Ok(Reply::Refused(why)) if why.starts_with("NOREPLICAS") => {
-                refused.push(Instant::now());
-            }
-            // The switchover makes this server a replica and closes the connections of clients.
-            _ => break,
-        }
-    }
-    (taken, refused)
-}
-
-/// Returns whether the server had good replicas both before and after `at`, according to its own answers.
-fn was_healthy(answers: &[(Instant, bool)], at: Instant) -> bool {
-    let after = answers.partition_point(|(answered, _)| *answered < at);
-    let around = answers[after.saturating_sub(1)..].iter().take(2);
-    around.filter(|(_, good)| *good).count() == 2
-}
-
-#[test]
-fn a_busy_primary_keeps_accepting_writes() {
-    let model = Model::alone();
-    model.deploy(3, &[]);
-    let primary = model.settled(3, A_UNIT * 3).primary;
-    let password = &model.passwords().server;
-    let connect = || {
-        let address = SocketAddr::new(primary.address, SERVER_PORT);
-        Wire::connect(address, "charmed-operator", password, A_UNIT).expect("the primary answers")
-    };
-    // One value that is larger than the backlog for replicas.
-    let mut asking = connect();
-    let stored = asking.call(&["SET", "large", &"x".repeat(150_000_000)]);
-    let stored = stored.expect("an answer");
-    assert_eq!(stored.text().as_deref(), Some("OK"), "{stored}");
-    let copies = asking.call(&["WAIT", "2", "30000"]).expect("an answer");
-    assert_eq!(copies, Reply::Number(2), "replicas that have the value");
-
-    let begun = Instant::now();
-    let writers: Vec<_> = (0..BUSY_CONNECTIONS)
-        .map(|number| (connect(), number))
-        .map(|(wire, number)| thread::spawn(move || write_large_values(wire, number, begun)))
-        .collect();
-    let mut answers = Vec::new();
-    while begun.elapsed() < BUSY_FOR + CALM {
-        let info = asking.call(&["INFO", "replication"]).expect("an answer");
-        // On a machine that is too small for this load, the server itself loses contact with its replicas.
-        let good = !info.to_string().contains("min_slaves_good_slaves:0");
-        answers.push((Instant::now(), good));
-        thread::sleep(Duration::from_millis(20));
-    }
-    model.switch_over(None);
-    let (mut taken, mut refused) = (0, Vec::new());
-    for writer in writers {
-        let (accepted, others) = writer.join().expect("a writer");
-        taken += accepted;
-        refused.extend(others);
-    }
-    let unfounded = refused.iter().filter(|at| was_healthy(&answers, **at));
-    let unfounded = unfounded.count();
-    println!(
-        "{taken} writes, {} refused, {unfounded} of them by a healthy primary; {} of {} answers with good replicas",
-        refused.len(),
-        answers.iter().filter(|(_, good)| *good).count(),
-        answers.len()
-    );
-    assert!(taken > 100, "hardly anything was written");
-    assert_eq!(unfounded, 0, "a healthy primary refused writes");
-    let after = model.settled(3, A_UNIT * 2).primary;
-    assert_ne!(after.name, primary.name);
-}
-
 #[test]
 fn a_primary_that_is_replaced_during_a_script_loses_no_acknowledged_write() {
     let model = Model::deployed(3);
@@ -290,4 +195,105 @@ fn a_primary_that_is_replaced_during_a_script_loses_no_acknowledged_write() {
     model.promoted(&busy);
     let settled = model.settled(3, A_UNIT * 2);
     writers.expect_nothing_lost(&model, &settled.primary);
+}
+
+/// These need the whole machine; see [`Model::alone`].
+mod alone {
+    use super::*;
+
+    /// Connections that keep a healthy primary busy with large values.
+    const BUSY_CONNECTIONS: usize = 20;
+
+    /// How long they write as fast as they can.
+    const BUSY_FOR: Duration = Duration::from_secs(6);
+
+    /// Time between the writes of each connection after that: a load that replicas on a small machine can follow.
+    const PAUSE: Duration = Duration::from_millis(100);
+
+    /// How long they write more slowly before the switchover.
+    const CALM: Duration = Duration::from_secs(3);
+
+    /// Writes large values until the server is no longer the primary. Returns how many writes it accepted, and when it
+    /// refused others.
+    fn write_large_values(mut wire: Wire, number: usize, begun: Instant) -> (usize, Vec<Instant>) {
+        // 100 KB to 1 MB, another size on each connection.
+        let value = "x".repeat(100_000 + number * 900_000 / BUSY_CONNECTIONS);
+        let key = format!("busy:{number}");
+        let (mut taken, mut refused) = (0, Vec::new());
+        let deadline = Instant::now() + A_UNIT * 2;
+        while Instant::now() < deadline {
+            if begun.elapsed() > BUSY_FOR {
+                thread::sleep(PAUSE);
+            }
+            match wire.call(&["SET", &key, &value]) {
+                Ok(Reply::Text(_)) => taken += 1,
+                Ok(Reply::Refused(why)) if why.starts_with("NOREPLICAS") => {
+                    refused.push(Instant::now());
+                }
+                // The switchover makes this server a replica and closes the connections of clients.
+                _ => break,
+            }
+        }
+        (taken, refused)
+    }
+
+    /// Returns whether the server had good replicas both before and after `at`, according to its own answers.
+    fn was_healthy(answers: &[(Instant, bool)], at: Instant) -> bool {
+        let after = answers.partition_point(|(answered, _)| *answered < at);
+        let around = answers[after.saturating_sub(1)..].iter().take(2);
+        around.filter(|(_, good)| *good).count() == 2
+    }
+
+    #[test]
+    fn a_busy_primary_keeps_accepting_writes() {
+        let model = Model::alone();
+        model.deploy(3, &[]);
+        let primary = model.settled(3, A_UNIT * 3).primary;
+        let password = &model.passwords().server;
+        let connect = || {
+            let address = SocketAddr::new(primary.address, SERVER_PORT);
+            Wire::connect(address, "charmed-operator", password, A_UNIT)
+                .expect("the primary answers")
+        };
+        // One value that is larger than the backlog for replicas.
+        let mut asking = connect();
+        let stored = asking.call(&["SET", "large", &"x".repeat(150_000_000)]);
+        let stored = stored.expect("an answer");
+        assert_eq!(stored.text().as_deref(), Some("OK"), "{stored}");
+        let copies = asking.call(&["WAIT", "2", "30000"]).expect("an answer");
+        assert_eq!(copies, Reply::Number(2), "replicas that have the value");
+
+        let begun = Instant::now();
+        let writers: Vec<_> = (0..BUSY_CONNECTIONS)
+            .map(|number| (connect(), number))
+            .map(|(wire, number)| thread::spawn(move || write_large_values(wire, number, begun)))
+            .collect();
+        let mut answers = Vec::new();
+        while begun.elapsed() < BUSY_FOR + CALM {
+            let info = asking.call(&["INFO", "replication"]).expect("an answer");
+            // On a machine that is too small for this load, the server itself loses contact with its replicas.
+            let good = !info.to_string().contains("min_slaves_good_slaves:0");
+            answers.push((Instant::now(), good));
+            thread::sleep(Duration::from_millis(20));
+        }
+        model.switch_over(None);
+        let (mut taken, mut refused) = (0, Vec::new());
+        for writer in writers {
+            let (accepted, others) = writer.join().expect("a writer");
+            taken += accepted;
+            refused.extend(others);
+        }
+        let unfounded = refused.iter().filter(|at| was_healthy(&answers, **at));
+        let unfounded = unfounded.count();
+        println!(
+            "{taken} writes, {} refused, {unfounded} of them by a healthy primary; {} of {} answers with good replicas",
+            refused.len(),
+            answers.iter().filter(|(_, good)| *good).count(),
+            answers.len()
+        );
+        assert!(taken > 100, "hardly anything was written");
+        assert_eq!(unfounded, 0, "a healthy primary refused writes");
+        let after = model.settled(3, A_UNIT * 2).primary;
+        assert_ne!(after.name, primary.name);
+    }
 }

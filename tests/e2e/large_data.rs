@@ -5,50 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rustix::process::{Pid, Signal, kill_process};
 use testkit::{
+    large_data::{KEYS, fill, set_delay, wait_for_info},
     model::{A_UNIT, Model, Unit, call},
     rescue::storage,
     wire::Reply,
 };
-use valkey_operator::limits::{FLOW_CONTROL_PAUSE, SLOW_TO_LOAD_BYTES};
-
-const KEYS: u64 = 300;
-
-/// Writes a large data set, and returns the primary and the replicas. A snapshot of it takes minutes.
-fn fill(model: &Model) -> (Unit, Vec<Unit>) {
-    let settled = model.settled(model.units().len(), A_UNIT);
-    let primary = settled.primary;
-    for unit in &model.units() {
-        wait_for_info(model, unit, "aof_rewrite_in_progress:0");
-        call(
-            model,
-            unit,
-            &["CONFIG", "SET", "auto-aof-rewrite-percentage", "0"],
-        );
-    }
-    let value = "x".repeat(usize::try_from(SLOW_TO_LOAD_BYTES / (KEYS - 10)).unwrap());
-    for key in 0..KEYS {
-        call(model, &primary, &["SET", &key.to_string(), &value]);
-    }
-    for replica in &settled.replicas {
-        wait_for_info(model, replica, &format!("keys={KEYS},"));
-        wait_for_info(model, replica, "aof_buffer_length:0");
-    }
-    set_delay(model, &primary, "900000");
-    (primary, settled.replicas)
-}
-
-/// Makes a server wait that many microseconds after each key of a snapshot.
-fn set_delay(model: &Model, unit: &Unit, delay: &str) {
-    call(model, unit, &["CONFIG", "SET", "rdb-key-save-delay", delay]);
-}
-
-fn wait_for_info(model: &Model, unit: &Unit, part: &str) {
-    model.wait_until(part, A_UNIT, || {
-        let info = call(model, unit, &["INFO"]).text().unwrap();
-        info.contains(part).then_some(()).ok_or(info)
-    });
-}
+use valkey_operator::limits::FLOW_CONTROL_PAUSE;
 
 /// Keeps the primary from beginning a full sync: it makes one snapshot at a time.
 fn occupy(model: &Model, primary: &Unit) {
@@ -58,10 +22,15 @@ fn occupy(model: &Model, primary: &Unit) {
 /// Ends that snapshot, as a server does that no longer needs it.
 fn relieve(model: &Model, primary: &Unit) {
     set_delay(model, primary, "0");
-    let server = model.server_process(primary.address);
+    assert!(signal_child(model, primary, Signal::USR1));
+}
+
+/// Sends a signal to the process that writes a server's snapshot or log. Returns whether there is one.
+fn signal_child(model: &Model, unit: &Unit, signal: Signal) -> bool {
+    let server = model.server_process(unit.address);
     let child = fs::read_to_string(format!("/proc/{server}/task/{server}/children")).unwrap();
-    let child = rustix::process::Pid::from_raw(child.trim().parse().unwrap()).unwrap();
-    rustix::process::kill_process(child, rustix::process::Signal::USR1).unwrap();
+    let child = child.trim().parse().ok().and_then(Pid::from_raw);
+    child.is_some_and(|child| kill_process(child, signal).is_ok())
 }
 
 #[test]
@@ -176,6 +145,35 @@ fn a_primary_that_outruns_its_replicas_slows_down_instead_of_losing_them() {
 
 #[test]
 fn a_primary_whose_log_was_not_written_yet_does_not_replace_the_other_copies_after_an_outage() {
+    lose_power_before_the_log_is_written(|_, _| {});
+}
+
+#[test]
+fn a_primary_that_failed_to_write_its_log_does_not_replace_the_other_copies_after_an_outage() {
+    lose_power_before_the_log_is_written(|model, primary| {
+        // After three failures the server pauses for a minute, and leaves no temporary file.
+        model.wait_until("the server gives up", A_UNIT, || {
+            let info = call(model, primary, &["INFO", "persistence"])
+                .text()
+                .unwrap();
+            if info.contains("aof_rewrites_consecutive_failures:3") {
+                return Ok(());
+            }
+            signal_child(model, primary, Signal::KILL);
+            Err(info)
+        });
+        model.wait_until("the watcher has noticed", A_UNIT, || {
+            let record = fs::read_to_string(storage(model, primary).join("position.json"));
+            let record = record.map_err(|error| error.to_string())?;
+            record
+                .contains(r#""lacks_log":true"#)
+                .then_some(())
+                .ok_or(record)
+        });
+    });
+}
+
+fn lose_power_before_the_log_is_written(meanwhile: impl Fn(&Model, &Unit)) {
     let model = Model::deployed(3);
     let settled = model.settled(3, A_UNIT);
     // The replicas log the writes of a script as a transaction, which they have to be allowed to replay.
@@ -201,6 +199,7 @@ fn a_primary_whose_log_was_not_written_yet_does_not_replace_the_other_copies_aft
         wait_for_info(&model, replica, "aof_rewrite_in_progress:0");
         wait_for_info(&model, replica, "aof_buffer_length:0");
     }
+    meanwhile(&model, &settled.primary);
     for event in ["kill", "reboot"] {
         for unit in settled.replicas.iter().chain([&settled.primary]) {
             model.handle(&[event, &unit.name]);

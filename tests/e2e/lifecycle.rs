@@ -45,9 +45,12 @@ fn a_single_unit_works_and_stays_primary_when_a_second_one_joins() {
             written => Err(format!("{written} writes")),
         }
     });
-    writers
-        .verify(&alone, alone.units()[0].address)
-        .expect_nothing_lost();
+    // Only its log has the data then. A busy disk would delay the writing of that.
+    let unit = alone.unit("valkey/0");
+    testkit::model::call(&alone, &unit, &["CONFIG", "SET", "appendfsync", "no"]);
+    alone.handle(&["kill", &unit.name]);
+    alone.handle(&["reboot", &unit.name]);
+    writers.expect_nothing_lost(&alone, &alone.settled(1, A_UNIT).primary);
     alone.add_units(1);
     let settled = alone.settled(2, A_UNIT * 2);
     assert_eq!(

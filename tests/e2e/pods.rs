@@ -11,7 +11,7 @@ use std::{
 
 use testkit::{
     drills::{FAILOVER, IN_FLIGHT, SWITCHOVER_GAP},
-    hooks,
+    hooks, large_data,
     model::{A_UNIT, Model, Unit},
     oracles::Settled,
     pods::Net,
@@ -275,4 +275,15 @@ fn after_scaling_to_zero_a_pod_continues_with_its_volume_or_says_that_it_has_ano
         let expected = (variant == "3.6").then_some("1");
         assert_eq!(ask(&["GET", "survives"]).as_deref(), expected, "{variant}");
     }
+}
+
+#[test]
+#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
+fn a_crashed_replica_with_much_data_starts_without_its_files() {
+    let (pods, _) = Pods::deployed(3);
+    let (primary, replicas) = large_data::fill(&pods);
+    pods.kill_server(&replicas[0]);
+    large_data::expect_empty_start(&pods, &replicas[0], &primary);
+    let settled = pods.settled(3, A_UNIT);
+    pods.expect_lost_at_most(0, &settled);
 }

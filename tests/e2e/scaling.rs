@@ -89,9 +89,12 @@ fn a_unit_is_replaced_during_a_long_copy_and_in_spite_of_a_foreign_lease() {
             "{command:?}: {reply:?}"
         );
     };
-    // With the delay after each key, copying 50,000 keys takes four minutes.
-    let fill = "for key = 1, 50000 do redis.call('SET', 'copied-' .. key, key) end";
-    ask(&["EVAL", fill, "0"]);
+    // With the delay after each key, copying 50,000 keys takes four minutes. One script for all of them would keep the
+    // server silent for seconds on a busy machine.
+    let fill = "for key = 1, 500 do redis.call('SET', ARGV[1] .. key, key) end";
+    for part in 0..100 {
+        ask(&["EVAL", fill, "0", &format!("copied-{part}-")]);
+    }
     ask(&["CONFIG", "SET", "rdb-key-save-delay", "5000"]);
     let before: Vec<String> = model.units().into_iter().map(|unit| unit.name).collect();
     model.add_units(1);

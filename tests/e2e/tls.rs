@@ -39,6 +39,9 @@ use crate::secrets;
 /// Port for connections with TLS.
 const TLS_PORT: u16 = 6380;
 
+/// Time limit for a change of certificates. It takes a dozen hooks of the issuer, each of seconds on a busy machine.
+const ISSUED: Duration = A_UNIT.saturating_mul(3);
+
 /// Timeout of connections and replies.
 const ANSWER: Duration = Duration::from_secs(2);
 
@@ -345,12 +348,12 @@ fn all_peers_use_tls(model: &Model, units: usize, tls: bool) {
     model.settled(units, A_UNIT * 2);
 }
 
-/// Asserts that everything that comes to a unit from the others uses TLS, also what the charm asks.
+/// Asserts that everything that comes to a unit from the others uses TLS, also what the charm asks and does for
+/// a switchover to it.
 fn others_connect_with_tls(model: &Model) {
     let units = model.units();
-    let [asked, other, ..] = units.as_slice() else {
-        panic!("{units:?}");
-    };
+    let settled = model.settled(units.len(), A_UNIT);
+    let (asked, other) = (&settled.replicas[0], &settled.primary);
     // This test and its writers connect from no unit's address.
     let others = units.iter().filter(|unit| unit.address != asked.address);
     let others: Vec<String> = others
@@ -371,7 +374,13 @@ fn others_connect_with_tls(model: &Model) {
                     .filter(|line| others.iter().any(|other| line.contains(other)));
                 seen.extend(from_others.filter_map(|line| {
                     let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
-                    let (_, port) = field("laddr=")?.rsplit_once(':')?;
+                    // A replica has connected to its primary, not the other way round.
+                    let to = if field("flags=")?.contains('M') {
+                        "addr="
+                    } else {
+                        "laddr="
+                    };
+                    let (_, port) = field(to)?.rsplit_once(':')?;
                     Some((field("user=")?.to_owned(), port.to_owned()))
                 }));
             }
@@ -382,6 +391,12 @@ fn others_connect_with_tls(model: &Model) {
         for _ in 0..3 {
             assert!(model.run(&other.name, "status-detail", &[]).completed());
         }
+        let ended = model.run(
+            &other.name,
+            "switchover",
+            &[&format!("target={}", asked.name)],
+        );
+        assert!(ended.completed(), "{}", ended.all());
     });
     for (user, port) in [
         ("charmed-operator", "6380"),
@@ -410,10 +425,9 @@ fn units_change_to_tls_among_themselves_and_back_under_writes() {
     };
     change(3, true);
     assert_eq!(server_processes(&model), processes);
-    others_connect_with_tls(&model);
 
     // Everything that changes the primary or the members works as without TLS.
-    model.switch_over(None);
+    others_connect_with_tls(&model);
     all_peers_use_tls(&model, 3, true);
     let lost = model.settled(3, A_UNIT).primary;
     model.handle(&["kill", &lost.name]);
@@ -450,7 +464,7 @@ const LIBRARIES: [&str; 3] = [
 
 /// Waits until all servers show a certificate that `authority` has issued, or that it has not.
 fn wait_for_issuer(model: &Model, what: &str, authority: &str, expected: bool) {
-    model.wait_until(what, A_UNIT, || {
+    model.wait_until(what, ISSUED, || {
         for unit in model.units() {
             let trusts = shown(authority, unit.address).is_ok();
             if trusts != expected {
@@ -496,7 +510,7 @@ fn expect_trust(model: &Model) {
 
 /// Waits until clients that trust what the charm tells them can connect to all units by these names.
 fn wait_for_name(model: &Model, name: &str) {
-    model.wait_until(&format!("all units are {name}"), A_UNIT, || {
+    model.wait_until(&format!("all units are {name}"), ISSUED, || {
         expect_trust(model);
         let trusted = authority(model)?;
         for unit in model.units() {
@@ -515,7 +529,7 @@ fn clients_trust_every_certificate_while_names_and_authorities_change() {
     let model = Model::new();
     model.deploy(2, &[("tls", "true")]);
     model.settled(2, A_UNIT * 3);
-    let own = model.wait_until("the authority exists", A_UNIT, || authority(&model));
+    let own = model.wait_until("the authority exists", ISSUED, || authority(&model));
     all_serve(&model, &own, 2, true);
     let rename = |names| model.configure(&[("certificate-extra-sans", names)]);
 
@@ -536,7 +550,7 @@ fn clients_trust_every_certificate_while_names_and_authorities_change() {
         let ask = "relation-get --app -r $(relation-ids client-certificates) certificates issuer";
         exec(&model, &leader(&model), ask)
     };
-    model.wait_until("the issuer has forgotten the certificates", A_UNIT, || {
+    model.wait_until("the issuer has forgotten the certificates", ISSUED, || {
         expect_trust(&model);
         let listed = listed();
         (!listed.contains("BEGIN")).then_some(()).ok_or(listed)
@@ -549,7 +563,7 @@ fn clients_trust_every_certificate_while_names_and_authorities_change() {
     // An issuer with a new authority revokes the certificates of the old one, and replaces them later.
     let first = authority(&model).unwrap();
     model.juju(&["config", "issuer", "answers=false", "authority=second"]);
-    model.wait_until("the certificates are revoked", A_UNIT, || {
+    model.wait_until("the certificates are revoked", ISSUED, || {
         let listed = listed();
         listed.contains("revoked").then_some(()).ok_or(listed)
     });
@@ -573,7 +587,7 @@ fn clients_trust_every_certificate_while_names_and_authorities_change() {
     );
     assert_eq!(shown(&first, unit.address).unwrap(), before);
     model.juju(&["config", "issuer", "answers=true"]);
-    model.wait_until("all servers have replacements", A_UNIT, || {
+    model.wait_until("all servers have replacements", ISSUED, || {
         expect_trust(&model);
         let old = model
             .units()
@@ -581,7 +595,7 @@ fn clients_trust_every_certificate_while_names_and_authorities_change() {
             .find(|unit| handshake(&first, unit.address).is_ok());
         old.map_or(Ok(()), |unit| Err(format!("{unit:?}")))
     });
-    model.wait_until("nobody has to trust the old authority", A_UNIT, || {
+    model.wait_until("nobody has to trust the old authority", ISSUED, || {
         hook(&model, &leader(&model));
         expect_trust(&model);
         let old = first.strip_prefix(&own).expect("both authorities");
@@ -616,7 +630,7 @@ fn connections_stay_open_and_writes_go_on_while_certificates_change() {
     };
     let switch_on = || {
         model.configure(&[("tls", "true")]);
-        let own = model.wait_until("the authority exists", A_UNIT, || authority(&model));
+        let own = model.wait_until("the authority exists", ISSUED, || authority(&model));
         all_serve(&model, &own, 3, true);
     };
     let rename = || {
@@ -702,7 +716,7 @@ fn people_choose_the_private_key_and_a_wrong_one_changes_nothing() {
         let public = openssl(&["pkey", "-pubout", "-outform", "DER"], key);
         model.wait_until(
             &format!("the servers use the key: {expected}"),
-            A_UNIT,
+            ISSUED,
             || {
                 let trusted = authority(&model)?;
                 for unit in model.units() {
@@ -762,7 +776,7 @@ fn clients_are_checked_by_transferred_authorities(model: &Model, own: &str) {
     let [a, b, c] = made.map(|(authority, _)| authority);
     let password = &model.passwords().server;
     let accept = |what: &str, expected: [bool; 3]| {
-        model.wait_until(what, A_UNIT, || {
+        model.wait_until(what, ISSUED, || {
             for unit in model.units() {
                 let log_in = |client| {
                     let stream = handshake_with(own, unit.address, unit.address.into(), client)?;
@@ -784,7 +798,7 @@ fn clients_are_checked_by_transferred_authorities(model: &Model, own: &str) {
     let relation = |command| [command, "issuer:send-ca-cert", "valkey"];
     let processes = server_processes(model);
     model.juju(&relation("integrate"));
-    model.wait_until("the charm asks for version 1", A_UNIT, || {
+    model.wait_until("the charm asks for version 1", ISSUED, || {
         let ask = "relation-get --app -r \"$(relation-ids send-ca-cert)\" - valkey || true";
         let asked = exec(model, "issuer/0", ask);
         asked.contains("version").then_some(()).ok_or(asked)
@@ -821,14 +835,14 @@ fn servers_get_their_certificates_from_a_related_application_while_it_answers() 
     model.deploy(3, &[("tls", "true"), ("peer-tls", "true")]);
     model.settled(3, A_UNIT * 3);
     all_peers_use_tls(&model, 3, true);
-    let own = model.wait_until("the authority exists", A_UNIT, || authority(&model));
+    let own = model.wait_until("the authority exists", ISSUED, || authority(&model));
     all_serve(&model, &own, 3, true);
 
     // Servers keep their own certificates while nobody answers.
     relate_issuer(&model, &["answers=false", "names-only=true"]);
     let relation = |command| [command, "issuer:certificates", "valkey:client-certificates"];
     let says = |words: &str| {
-        model.wait_until(&format!("all units say {words:?}"), A_UNIT, || {
+        model.wait_until(&format!("all units say {words:?}"), ISSUED, || {
             let units = model.units();
             let silent = units.iter().find(|unit| !unit.message.contains(words));
             silent.map_or(Ok(()), |unit| Err(format!("{unit:?}")))
@@ -852,7 +866,7 @@ fn servers_get_their_certificates_from_a_related_application_while_it_answers() 
         true,
     );
     model.juju(&["config", "issuer", "names-only=false"]);
-    model.wait_until("the former relation has ended", A_UNIT, || {
+    model.wait_until("the former relation has ended", ISSUED, || {
         let related = model.try_juju(&relation("integrate"));
         related.status.success().then_some(()).ok_or(related.stderr)
     });

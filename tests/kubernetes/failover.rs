@@ -90,6 +90,8 @@ async fn three_pods(resolver: &Resolver) -> testkit::valkey_cluster::Cluster {
         })
         .await;
     }
+    // As in a deployment, so that a busy machine causes no failover of its own.
+    pods.set_detection(Duration::from_secs(5)).await;
     pods.settle_sentinels(2, 2).await;
     pods
 }
@@ -181,7 +183,7 @@ async fn the_watchers_label_the_new_primary_without_a_hook() {
     watchers[first] = None;
     let second = fail(&mut pods, first, other).await;
     let last = 3 - first - second;
-    // The former primary still has its label, which is what has to be corrected.
+    // The previous primary still has its label, which is what has to be corrected.
     assert_eq!(namespace.roles(), expected(first, &[0, other]));
     namespace.proxy.set(State::Up);
     let elapsed = labelled(&namespace, &expected(second, &[last])).await;

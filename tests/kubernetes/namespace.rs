@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 
-use kubernetes::{Access, Role, Wanted};
+use kubernetes::{Access, PodRole, Wanted};
 use serde_json::{Value, json};
 
 use crate::{cluster::Cluster, proxy::Proxy};
@@ -111,6 +111,17 @@ impl Namespace {
     pub fn trust(&self, trusted: bool) {
         let role = json!({ "rules": rules(trusted) });
         self.set_role(&role);
+        // The API server applies a role a moment after it has stored it.
+        let review = json!({ "spec": {
+            "user": format!("system:serviceaccount:{}:{APP}", self.name),
+            "resourceAttributes": { "namespace": self.name, "verb": "create", "resource": "services" },
+        } });
+        let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+        let began = std::time::Instant::now();
+        while self.cluster.request_ok("POST", path, Some(&review))["status"]["allowed"] != trusted {
+            assert!(began.elapsed().as_secs() < 30, "the rights do not apply");
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
     }
 
     /// Revokes all rights.
@@ -200,15 +211,15 @@ impl Namespace {
 
 /// Returns what a unit wants, from a text such as `0 primary, 1 replica, 2 -`.
 pub fn wanted(me: u32, services: bool, roles: &str) -> Wanted {
-    let roles: BTreeMap<String, Option<Role>> = roles
+    let roles: BTreeMap<String, Option<PodRole>> = roles
         .split(',')
         .map(str::trim)
         .filter(|role| !role.is_empty())
         .map(|role| {
             let (number, role) = role.split_once(' ').unwrap();
             let role = match role {
-                "primary" => Some(Role::Primary),
-                "replica" => Some(Role::Replica),
+                "primary" => Some(PodRole::Primary),
+                "replica" => Some(PodRole::Replica),
                 _ => None,
             };
             (format!("valkey-{number}"), role)

@@ -41,16 +41,8 @@ async fn without_trust_pods_are_labelled_and_services_are_not_created() {
     assert!(namespace.get("services/valkey-primary").is_none());
 
     namespace.trust(true);
-    // Changed rights apply within moments, not at once.
-    let deadline = Instant::now() + std::time::Duration::from_secs(30);
-    loop {
-        let report = settle(&namespace).await.unwrap();
-        if report.is_right() {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{report}");
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    let report = settle(&namespace).await.unwrap();
+    assert!(report.is_right(), "{report}");
     assert!(namespace.get("services/valkey-primary").is_some());
 
     // Without trust, existing Services can still be corrected.

@@ -309,7 +309,7 @@ pub fn step(rules: &Rules, world: &mut World, me: Id, hook: &mut Hook, luck: Luc
         if needs_lock && !exempt && !holds(hook.app.lock, me, &hook.observed) {
             world.broken.insert(Broken::WithoutLock);
         }
-        done &= carry_out(rules, world, me, hook, op, luck);
+        done &= apply(rules, world, me, hook, op, luck);
     }
     if done {
         hook.failed = false;
@@ -358,14 +358,7 @@ fn judge(world: &mut World, me: Id, hook: &Hook, op: Op) {
 }
 
 /// Applies a step. Returns whether it succeeded.
-fn carry_out(
-    rules: &Rules,
-    world: &mut World,
-    me: Id,
-    hook: &mut Hook,
-    op: Op,
-    luck: Luck,
-) -> bool {
+fn apply(rules: &Rules, world: &mut World, me: Id, hook: &mut Hook, op: Op, luck: Luck) -> bool {
     let settings = world.settings;
     let copies = world.budget.copies > 0;
     match op {

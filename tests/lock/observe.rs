@@ -34,6 +34,7 @@ fn position(world: &World, id: Id) -> Position {
         epoch: 1,
         primary: world.leads(id),
         clean: !unit.server && unit.clean,
+        outdated: None,
         recorded_at: 1,
     }
 }
@@ -274,7 +275,6 @@ pub fn observation(world: &World, me: Id, hook: &Hook, mine: &Bag) -> Observatio
             }),
             has_data: own.data,
             complete_data: own.data,
-            outdated_data: false,
             slow_to_load: false,
             has_sentinel_file: mine.state == State::Member,
             sentinel_file: SentinelFile::default(),

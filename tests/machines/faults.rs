@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::world::{IN_FLIGHT, SERVICES, World};
-use testkit::model::A_UNIT;
+use testkit::{large_data, model::A_UNIT};
 
 /// Longest until a killed service runs again.
 const RESTART: Duration = Duration::from_secs(30);
@@ -74,4 +74,15 @@ fn a_machine_that_loses_power_is_replaced_and_returns_as_a_replica() {
     assert_eq!(after.primary.name, new.name);
     world.expect_services(&lost.name);
     world.verify(&after.primary).expect_lost_at_most(IN_FLIGHT);
+}
+
+#[test]
+fn a_replica_with_much_data_recovers_from_a_power_failure_without_its_files_and_without_juju() {
+    let mut world = World::new(3);
+    let (primary, replicas) = large_data::fill(&world.model);
+    world.reboot_without_agents(&[&replicas[0].name], |world| {
+        large_data::expect_empty_start(&world.model, &replicas[0], &primary);
+    });
+    let after = world.settled(3);
+    world.verify(&after.primary).expect_nothing_lost();
 }

@@ -126,6 +126,7 @@ fn position() -> impl Strategy<Value = Position> {
                 epoch: epoch.into(),
                 primary,
                 clean,
+                outdated: None,
                 recorded_at: recorded_at.into(),
             },
         )

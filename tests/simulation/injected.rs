@@ -28,7 +28,7 @@ use valkey::{Endpoint, simulation::Reply};
 
 use crate::{
     generate, machine, oracles,
-    process::{Process, Role},
+    process::{Process, Purpose},
     run,
     script::Script,
     shrink,
@@ -85,7 +85,7 @@ impl Decider for Decisions {
     fn plan(&self, seen: &Observation) -> Plan {
         let plan = (self.wrong.plan)(seen);
         let process = Process::current();
-        let hook = process.filter(|it| matches!(it.role, Role::Hook(_)) && !it.is_dead());
+        let hook = process.filter(|it| matches!(it.purpose, Purpose::Hook(_)) && !it.is_dead());
         if let Some(process) = hook {
             self.ctx.with(|world| oracles::decided(world, seen, &plan));
             process.changed();

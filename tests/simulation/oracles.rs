@@ -400,7 +400,7 @@ pub fn reset(world: &mut World, unit: u8, host: &str) {
         .filter(|(_, other)| {
             world
                 .cluster
-                .look_at_sentinel(other, other)
+                .observe_sentinel(other, other)
                 .ok()
                 .and_then(|sentinel| sentinel.monitor)
                 .is_some_and(|monitor| monitor.replicas.is_empty())
@@ -416,7 +416,7 @@ pub fn reset(world: &mut World, unit: u8, host: &str) {
         .primaries()
         .first()
         .map(|&primary| primary.to_owned())
-        .and_then(|primary| world.cluster.look_at_server(&primary, &primary).ok())
+        .and_then(|primary| world.cluster.observe_server(&primary, &primary).ok())
         .is_some_and(|primary| {
             primary.replicas.iter().any(|replica| {
                 replica.online
@@ -548,8 +548,8 @@ pub fn gaps(world: &mut World) {
 /// Time at which every deployment is complete.
 pub const DEPLOYED: Millis = 45_000;
 
-/// Checks at the end which acknowledged writes were lost, and whether that is allowed.
-pub fn losses(world: &mut World) {
+/// Checks at the end which acknowledged writes were lost, and whether that is allowed. Returns them.
+pub fn losses(world: &mut World) -> Vec<Acknowledged> {
     let primaries: Vec<String> = world
         .cluster
         .primaries()
@@ -560,7 +560,7 @@ pub fn losses(world: &mut World) {
         if !world.juju.alive().is_empty() {
             world.report("O2", format!("{} servers are primary", primaries.len()));
         }
-        return;
+        return Vec::new();
     };
     let lost: Vec<Acknowledged> = world.cluster.missing_on(primary);
     let mut unexcused: BTreeMap<usize, Vec<Acknowledged>> = BTreeMap::new();
@@ -585,6 +585,7 @@ pub fn losses(world: &mut World) {
             ),
         );
     }
+    lost
 }
 
 impl Oracles {
@@ -670,7 +671,7 @@ fn record_unreplicated(world: &mut World, host: &str) {
         .filter(|other| {
             world
                 .cluster
-                .look_at_server(other, other)
+                .observe_server(other, other)
                 .is_ok_and(|server| {
                     server.priority > 0 && matches!(server.role, Role::Replica { .. })
                 })

@@ -37,7 +37,7 @@ use crate::{
 
 /// The purpose of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum Purpose {
     /// It runs in one of Juju's hooks.
     Hook(Hook),
     /// It runs outside of hooks: the watcher, or a check before a start.
@@ -53,7 +53,7 @@ pub struct Process {
     pub unit: u8,
     /// Address of its machine.
     pub host: String,
-    pub role: Role,
+    pub purpose: Purpose,
     /// The changes that it has passed to Juju so far.
     pub staged: RefCell<tools::Staged>,
     /// Notified when the process is killed.
@@ -71,13 +71,13 @@ const FOREVER: Duration = Duration::from_secs(1_000_000);
 
 impl Process {
     /// Returns a new process on the machine of a unit.
-    pub fn new(ctx: &Ctx, unit: u8, role: Role) -> Rc<Self> {
+    pub fn new(ctx: &Ctx, unit: u8, purpose: Purpose) -> Rc<Self> {
         let host = ctx.with(|world| world.host(unit).unwrap_or_default().to_owned());
         Rc::new(Self {
             ctx: ctx.clone(),
             unit,
             host,
-            role,
+            purpose,
             staged: RefCell::default(),
             killed: Notify::new(),
             dead: Cell::new(false),
@@ -121,7 +121,7 @@ impl Process {
 
     /// Marks a point at which a hook can be killed: it has just changed something.
     pub fn changed(&self) {
-        if !matches!(self.role, Role::Hook(_)) {
+        if !matches!(self.purpose, Purpose::Hook(_)) {
             return;
         }
         let killed = self.ctx.with(|world| {
@@ -141,7 +141,7 @@ impl Process {
 
     /// Returns whether the answer to the hook's last command is lost.
     fn loses_answer(&self) -> bool {
-        matches!(self.role, Role::Hook(_))
+        matches!(self.purpose, Purpose::Hook(_))
             && self.ctx.with(|world| {
                 let machine = world.machines.get_mut(&self.unit);
                 machine.is_some_and(|machine| match &mut machine.lose_answer {
@@ -156,7 +156,7 @@ impl Process {
     }
 
     fn is_spectator(&self) -> bool {
-        self.role == Role::Spectator
+        self.purpose == Purpose::Spectator
     }
 
     /// Runs `act` on the machine, if the machine is on and the process is alive.
@@ -344,7 +344,7 @@ impl workload::simulation::Machine for Process {
     }
 
     fn run(&self, arguments: Vec<OsString>) -> Pending<ExitStatus> {
-        let own = Self::new(&self.ctx, self.unit, Role::Service);
+        let own = Self::new(&self.ctx, self.unit, Purpose::Service);
         Box::pin(async move {
             let [mode, _, file] = arguments.as_slice() else {
                 panic!("unexpected arguments: {arguments:?}");

@@ -663,3 +663,26 @@ fn the_copy_of_a_joining_unit_replaces_the_lost_disk_of_the_only_member() {
          6000 lose-disk 2 806",
     );
 }
+
+/// A replica lost power before its copy was on disk. It kept the position of that copy, and was promoted with its old
+/// files instead of the replica that had everything. In the second script, the servers start before any hook.
+#[test]
+fn a_replica_whose_copy_was_not_on_disk_does_not_replace_newer_data() {
+    for agents in ["", "68900 agent-away 0 30000\n68900 agent-away 1 30000\n"] {
+        let script = format!(
+            "seed=1 units=3 juju=4.0 mib=500
+             60000 kill-server 0
+             {agents}69000 reboot 0 5000
+             69000 reboot 1 5000
+             69000 lose-machine 2 200000"
+        );
+        let outcome = run::play(&script.parse().unwrap(), Deciders::real(), true, 0);
+        let text = outcome.text.join("\n");
+        assert!(outcome.violations.is_empty(), "{text}");
+        assert!(text.contains("the primary did not come back"), "{text}");
+        // A power failure costs the last second.
+        let failed_at = outcome.harmed_at.last().unwrap();
+        let early = outcome.lost.iter().find(|it| it.at + 1_500 < *failed_at);
+        assert!(early.is_none(), "{text}\n{early:?}");
+    }
+}

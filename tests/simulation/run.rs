@@ -49,6 +49,8 @@ pub struct Outcome {
     pub writes: usize,
     /// These writes.
     pub acknowledged: Vec<Acknowledged>,
+    /// Those that the primary lacks in the end, also where the guarantees allow that.
+    pub lost: Vec<Acknowledged>,
     /// When each fault began that may cost writes.
     pub harmed_at: Vec<Millis>,
     /// Number of observations in all hooks.
@@ -113,7 +115,7 @@ async fn live(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Ou
     begin(&ctx, script);
     run(&ctx, script, until).await;
     let outcome = ctx.with(|world| {
-        oracles::losses(world);
+        let lost = oracles::losses(world);
         oracles::gaps(world);
         let digest = world.trace.digest()
             ^ world.cluster.digest()
@@ -125,6 +127,7 @@ async fn live(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Ou
             text: world.trace.text.take().unwrap_or_default(),
             writes: world.cluster.acknowledged().len(),
             acknowledged: world.cluster.acknowledged().to_vec(),
+            lost,
             harmed_at: world.oracles.harmful.iter().map(|it| it.begin).collect(),
             observations: world.oracles.observations,
             hooks: world.oracles.hooks,

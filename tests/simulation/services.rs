@@ -15,7 +15,7 @@ use workload::{
 use crate::{
     machine::{Task, layout},
     oracles,
-    process::{Process, Role},
+    process::{Process, Purpose},
     world::{Ctx, World, ms},
 };
 
@@ -57,7 +57,7 @@ pub fn begin(ctx: &Ctx, unit: u8, service: Service) {
     if begun != Some(false) {
         return;
     }
-    let process = Process::new(ctx, unit, Role::Service);
+    let process = Process::new(ctx, unit, Purpose::Service);
     let kept = keep(ctx.clone(), unit, service);
     let task = Task::run(&process, kept);
     ctx.with(|world| {
@@ -85,7 +85,9 @@ async fn keep(ctx: Ctx, unit: u8, service: Service) {
     loop {
         let well = match service {
             Service::Server => {
-                pre_start::run(&layout().offline_state_file()).await.is_ok()
+                Box::pin(pre_start::run(&layout().offline_state_file()))
+                    .await
+                    .is_ok()
                     && ctx.with(|world| start_server(world, unit))
                     && {
                         ended(&ctx, unit, service).await;

@@ -13,13 +13,13 @@ use valkey_operator::observe;
 
 use crate::{
     juju::{Hook, agent},
-    process::{Process, Role},
+    process::{Process, Purpose},
     world::Ctx,
 };
 
 /// Observes with the charm's own code; `None` if a process does not answer at once.
 pub fn observation(ctx: &Ctx, unit: u8) -> Option<Observation> {
-    let process = Process::new(ctx, unit, Role::Spectator);
+    let process = Process::new(ctx, unit, Purpose::Spectator);
     let environment = agent::environment(unit, Hook::UpdateStatus, ctx);
     let observation = unconstrained(async {
         let context = observe::begin(environment, HookTools::new()).await.ok()?;

@@ -172,7 +172,7 @@ impl Policy {
             .clone()
             .position(Log::has_caught_up)
             .map_or(usize::MAX, |at| at + 1);
-        // A former primary may still add to its log.
+        // A previous primary may still add to its log.
         let kept = kept.max(SignedDuration::from_hours(1));
         let logs = logs
             .skip(self.log_lag_max.map_or(0, |_| current))

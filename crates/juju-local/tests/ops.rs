@@ -11,112 +11,20 @@
 mod local;
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::OnceLock;
 
-use local::{Local, charm, finish};
+use local::{Local, charm};
 use serde_json::Value;
+use testkit::python_charm::{PythonCharm, prepare};
 
 /// Version of `ops` that the tests are written for; any of the last years works.
 const OPS: &str = "ops==3.9.0";
 
-/// Returns the charm with its libraries, and the interpreter that they are for. Made once.
-fn packed() -> &'static (PathBuf, String) {
-    static PACKED: OnceLock<(PathBuf, String)> = OnceLock::new();
-    PACKED.get_or_init(|| {
-        let python = interpreter();
-        let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join("ops-charm");
-        let mark = place.join("venv/.complete");
-        let wanted = format!("{OPS} {python}");
-        if fs::read_to_string(&mark).is_ok_and(|found| found == wanted) {
-            copy_own_files(&place);
-            return (place, python);
-        }
-        let _ = fs::remove_dir_all(&place);
-        fs::create_dir_all(&place).unwrap();
-        copy_own_files(&place);
-        install(&python, &place.join("venv"));
-        fs::write(mark, wanted).unwrap();
-        (place, python)
-    })
-}
-
-/// Returns the absolute path of the Python interpreter: hooks have a path of their own.
-fn interpreter() -> String {
-    let mut command = Command::new("python3");
-    command.args([
-        "-c",
-        "import sys; assert sys.version_info >= (3, 10), sys.version; print(sys.executable)",
-    ]);
-    let found = finish(&mut command);
-    assert!(
-        found.status.success(),
-        "this test needs python3 from 3.10 on: {}",
-        found.stderr
-    );
-    found.stdout.trim().to_owned()
-}
-
-/// Installs `ops` into a directory, with the interpreter's own pip or that of a fresh environment.
-fn install(python: &str, target: &Path) {
-    let install = |python: &Path| {
-        let mut command = Command::new(python);
-        command
-            .args([
-                "-m",
-                "pip",
-                "install",
-                "--quiet",
-                "--disable-pip-version-check",
-                "--target",
-            ])
-            .arg(target)
-            .arg(OPS);
-        finish(&mut command)
-    };
-    let first = install(Path::new(python));
-    if first.status.success() {
-        return;
-    }
-    let environment = target.with_extension("tools");
-    let made = finish(Command::new(python).args(["-m", "venv"]).arg(&environment));
-    assert!(
-        made.status.success(),
-        "this test needs pip or venv for {python} (Debian: python3-pip or python3-venv): {}\n{}",
-        first.stderr,
-        made.stderr
-    );
-    let second = install(&environment.join("bin/python"));
-    assert!(
-        second.status.success(),
-        "cannot install {OPS} from the package index: {}",
-        second.stderr
-    );
-    fs::remove_dir_all(environment).unwrap();
-}
-
-/// Copies the charm's own files next to its libraries.
-fn copy_own_files(place: &Path) {
-    let source = charm("ops");
-    fs::create_dir_all(place.join("src")).unwrap();
-    for name in [
-        "metadata.yaml",
-        "config.yaml",
-        "actions.yaml",
-        "manifest.yaml",
-        "dispatch",
-        "src/charm.py",
-    ] {
-        let fresh = place.join(format!("{name}.new"));
-        fs::copy(source.join(name), &fresh).unwrap();
-        fs::rename(fresh, place.join(name)).unwrap();
-    }
-}
-
 /// Deploys the charm and waits until it is ready.
 fn deployed(variant: &str, units: u32) -> Local {
-    let (place, python) = packed();
+    let PythonCharm {
+        place,
+        interpreter: python,
+    } = prepare(&charm("ops"), &[OPS]);
     let local = Local::new(variant);
     let env = format!("COUNTER_PYTHON={python}");
     local.ok(&[
@@ -230,7 +138,10 @@ fn a_charm_on_ops_reacts_to_changes_and_is_removed_cleanly() {
     });
     local.settle();
     assert_eq!(report(&local, "counter/leader")["planned"], "2");
-    let (place, _) = packed();
+    let PythonCharm {
+        place,
+        interpreter: _,
+    } = prepare(&charm("ops"), &[OPS]);
     local.ok(&["refresh", "counter", "--path", place.to_str().unwrap()]);
     local.until("the upgrade is known", || {
         json(&report(&local, "counter/1"), "events")

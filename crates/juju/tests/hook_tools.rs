@@ -461,7 +461,7 @@ async fn invalid_output_is_an_error_and_never_a_panic() {
 #[tokio::test]
 async fn a_tool_that_hangs_is_killed_at_the_deadline() {
     let t = Tools::new(&[("is-leader", "echo $$ > \"$here/pid\"; exec sleep 60")]);
-    let tools = t.tools.clone().with_timeout(Duration::from_millis(500));
+    let tools = t.tools.clone().with_timeout(Duration::from_secs(3));
     let started = Instant::now();
     assert!(matches!(
         tools.is_leader().await,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use super::objects::{Pod, Role, Service};
+use super::objects::{Pod, PodRole, Service};
 
 /// The desired labels and Services, as far as they are known.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub struct Wanted {
     pub me: String,
     /// Role of each pod, where known. Other pods stay as they are, but none of them may have the label of a second
     /// primary.
-    pub roles: BTreeMap<String, Option<Role>>,
+    pub roles: BTreeMap<String, Option<PodRole>>,
     /// Whether this unit also manages the Services.
     pub services: bool,
 }
@@ -24,7 +24,7 @@ impl Wanted {
     pub fn primary(&self) -> Option<&str> {
         self.roles
             .iter()
-            .find(|(_, role)| **role == Some(Role::Primary))
+            .find(|(_, role)| **role == Some(PodRole::Primary))
             .map(|(pod, _)| pod.as_str())
     }
 }
@@ -35,7 +35,7 @@ pub struct Actual {
     /// This unit's pod, the primary's pod, and all pods with the application's label.
     pub pods: Vec<Pod>,
     /// The existing Services.
-    pub services: BTreeMap<Role, Service>,
+    pub services: BTreeMap<PodRole, Service>,
 }
 
 /// A required change.
@@ -48,12 +48,12 @@ pub enum Change {
         /// Version of the pod on which the change is based.
         resource_version: String,
         /// The role, or `None` to remove the label.
-        role: Option<Role>,
+        role: Option<PodRole>,
     },
     /// Create the Service of a role.
-    Create(Role),
+    Create(PodRole),
     /// Correct the Service of a role.
-    Repair(Role),
+    Repair(PodRole),
 }
 
 impl Change {
@@ -113,7 +113,7 @@ pub fn difference(wanted: &Wanted, actual: &Actual) -> Difference {
         matches!(
             change,
             Change::Label {
-                role: Some(Role::Primary),
+                role: Some(PodRole::Primary),
                 ..
             }
         )
@@ -129,10 +129,10 @@ fn label_change(wanted: &Wanted, pod: &Pod) -> Option<Change> {
     let role = match wanted.roles.get(&pod.metadata.name) {
         Some(role) => *role,
         // The role of this pod is unknown, but another pod is the primary.
-        None if wanted.primary().is_some() && pod.role() == Some(Role::Primary.label()) => None,
+        None if wanted.primary().is_some() && pod.role() == Some(PodRole::Primary.label()) => None,
         None => return None,
     };
-    let labelled = pod.role() == role.map(Role::label);
+    let labelled = pod.role() == role.map(PodRole::label);
     let right = labelled && (role.is_none() || pod.belongs_to(&wanted.application));
     (!right).then(|| Change::Label {
         pod: pod.metadata.name.clone(),
@@ -147,7 +147,7 @@ fn services(wanted: &Wanted, actual: &Actual, found: &mut Difference) {
         .iter()
         .find(|pod| pod.metadata.name == wanted.me);
     let owner = me.and_then(Pod::stateful_set);
-    for role in Role::ALL {
+    for role in PodRole::ALL {
         let Some(service) = actual.services.get(&role) else {
             found.changes.push(Change::Create(role));
             continue;
@@ -216,7 +216,7 @@ mod tests {
             .filter(|role| !role.is_empty())
             .map(|role| {
                 let (number, role) = role.split_once(' ').unwrap();
-                let role = Role::ALL.into_iter().find(|known| known.label() == role);
+                let role = PodRole::ALL.into_iter().find(|known| known.label() == role);
                 (format!("valkey-{number}"), role)
             });
         Wanted {
@@ -352,9 +352,9 @@ mod tests {
             ..wanted("0 primary")
         };
         for (name, edit, expected) in edits {
-            let services = Role::ALL.into_iter().map(|role| {
+            let services = PodRole::ALL.into_iter().map(|role| {
                 let mut value = service(APP, role, Some(&owner()));
-                if role == Role::Primary {
+                if role == PodRole::Primary {
                     edit(&mut value);
                 }
                 (role, found(value))
@@ -366,7 +366,7 @@ mod tests {
             let difference = difference(&wanted, &actual);
             let done = match (difference.changes.as_slice(), difference.foreign.as_slice()) {
                 ([], []) => "",
-                ([Change::Repair(Role::Primary)], []) => "repair",
+                ([Change::Repair(PodRole::Primary)], []) => "repair",
                 ([], [(name, manager)]) if name == "valkey-primary" && manager == "juju" => {
                     "foreign"
                 }
@@ -378,7 +378,10 @@ mod tests {
             pods: pods("0 primary"),
             ..Actual::default()
         };
-        let both = [Change::Create(Role::Primary), Change::Create(Role::Replica)];
+        let both = [
+            Change::Create(PodRole::Primary),
+            Change::Create(PodRole::Replica),
+        ];
         assert_eq!(difference(&wanted, &actual).changes, both);
         let labels_only = Wanted {
             services: false,
@@ -389,13 +392,13 @@ mod tests {
 
     #[test]
     fn a_patch_removes_extra_selectors_and_keeps_other_owners() {
-        let mut value = service(APP, Role::Primary, None);
+        let mut value = service(APP, PodRole::Primary, None);
         value["spec"]["selector"]["x"] = "y".into();
         value["metadata"]["ownerReferences"] = serde_json::json!([
             {"apiVersion": "v1", "kind": "ConfigMap", "name": "other", "uid": "o"},
             {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": APP, "uid": "before"},
         ]);
-        let patch = service_patch(APP, Role::Primary, Some(&owner()), &found(value));
+        let patch = service_patch(APP, PodRole::Primary, Some(&owner()), &found(value));
         assert_eq!(patch["spec"]["selector"]["x"], serde_json::Value::Null);
         assert_eq!(patch["metadata"]["resourceVersion"], "7");
         let owners: Vec<&str> = patch["metadata"]["ownerReferences"]
@@ -446,8 +449,8 @@ mod tests {
                 let role = match kind {
                     0 => continue,
                     1 if has_primary => None,
-                    1 => { has_primary = true; Some(Role::Primary) }
-                    2 => Some(Role::Replica),
+                    1 => { has_primary = true; Some(PodRole::Primary) }
+                    2 => Some(PodRole::Replica),
                     _ => None,
                 };
                 roles.insert(format!("valkey-{at}"), role);

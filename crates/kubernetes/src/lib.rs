@@ -25,7 +25,7 @@ pub use access::Access;
 pub use difference::{Change, Wanted};
 pub use error::ApiError;
 pub use names::{application_of_unit, pod_of_host, pod_of_unit};
-pub use objects::Role;
+pub use objects::PodRole;
 
 use crate::limits::{API_KEEP_LIMIT, API_ROUNDS_MAX};
 use difference::{Difference, difference};

@@ -21,14 +21,14 @@ pub const MANAGER: &str = "valkey-operator";
 
 /// Role of a pod, which Services use in their selector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
+pub enum PodRole {
     /// Accepts reads and writes.
     Primary,
     /// Accepts reads.
     Replica,
 }
 
-impl Role {
+impl PodRole {
     /// Both roles.
     pub const ALL: [Self; 2] = [Self::Primary, Self::Replica];
 
@@ -168,7 +168,7 @@ impl Service {
 
     /// Returns whether the Service selects the right pods and is deleted with the application.
     #[must_use]
-    pub fn is_right(&self, application: &str, role: Role, owner: Option<&Owner>) -> bool {
+    pub fn is_right(&self, application: &str, role: PodRole, owner: Option<&Owner>) -> bool {
         let is_owned = owner.is_none_or(|owner| {
             let mut owners = self.metadata.owner_references.iter();
             owners.any(|known| known.uid == owner.uid)
@@ -191,7 +191,7 @@ fn ports() -> [ServicePort; 2] {
 }
 
 /// Returns the labels that the Service of a role selects.
-fn selector(application: &str, role: Role) -> BTreeMap<String, String> {
+fn selector(application: &str, role: PodRole) -> BTreeMap<String, String> {
     [(APPLICATION_LABEL, application), (ROLE_LABEL, role.label())]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .into()
@@ -199,7 +199,7 @@ fn selector(application: &str, role: Role) -> BTreeMap<String, String> {
 
 /// Returns the desired Service of a role.
 #[must_use]
-pub fn service(application: &str, role: Role, owner: Option<&Owner>) -> Value {
+pub fn service(application: &str, role: PodRole, owner: Option<&Owner>) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Service",
@@ -221,7 +221,7 @@ pub fn service(application: &str, role: Role, owner: Option<&Owner>) -> Value {
 #[must_use]
 pub fn service_patch(
     application: &str,
-    role: Role,
+    role: PodRole,
     owner: Option<&Owner>,
     found: &Service,
 ) -> Value {
@@ -252,8 +252,8 @@ pub fn service_patch(
 ///
 /// It only applies to the version of the pod that was read.
 #[must_use]
-pub fn role_patch(application: &str, role: Option<Role>, resource_version: &str) -> Value {
-    let mut labels = json!({ ROLE_LABEL: role.map(Role::label) });
+pub fn role_patch(application: &str, role: Option<PodRole>, resource_version: &str) -> Value {
+    let mut labels = json!({ ROLE_LABEL: role.map(PodRole::label) });
     if role.is_some() {
         labels[APPLICATION_LABEL] = json!(application);
     }

@@ -22,7 +22,7 @@ use super::{
     access::Access,
     difference::{Actual, Change, Wanted},
     error::ApiError,
-    objects::{self, APPLICATION_LABEL, MANAGER, Pod, Pods, Role, Service},
+    objects::{self, APPLICATION_LABEL, MANAGER, Pod, PodRole, Pods, Service},
 };
 use crate::limits::{
     API_ANSWER_BYTES_MAX, API_CALL_TIMEOUT, API_CONNECT_TIMEOUT, API_REASON_LETTERS_MAX,
@@ -104,7 +104,7 @@ impl Session {
             ..Actual::default()
         };
         if wanted.services {
-            for role in Role::ALL {
+            for role in PodRole::ALL {
                 let name = role.service(&wanted.application);
                 if let Some(service) = self.find::<Service>("services", &name).await? {
                     actual.services.insert(role, service);

@@ -141,6 +141,7 @@ fn position(primary: bool) -> Position {
         epoch: 1,
         primary,
         clean: false,
+        outdated: None,
         recorded_at: 1,
     }
 }
@@ -293,7 +294,6 @@ pub fn seen(text: &str) -> Observation {
             }),
             has_data: !mine.empty,
             complete_data: !mine.empty,
-            outdated_data: false,
             slow_to_load: flag("slow"),
             has_sentinel_file: mine.member() && !mine.empty,
             sentinel_file: SentinelFile::default(),

@@ -3,9 +3,10 @@
 //! Four questions are asked on every observation, whatever the occasion:
 //!
 //! 1. What holds? [`facts`]: members, the Sentinels' consensus, active primaries, who has which data.
-//! 2. Who should be the primary? `succession`; `takeover` chooses the successor of one that still works.
+//! 2. Who should be the primary? `succession`; `takeover` chooses the successor of one that still works. [`shutdown`]
+//!    answers for a unit that shuts down, [`data_source`] for the order of a person.
 //! 3. What should this unit be? `target`: a member, departed, stopped, or what it is now.
-//! 4. Which steps lead there? `steps`. Only `locks` requests and releases locks.
+//! 4. Which steps lead there? `steps`. They request and release locks through `locks`.
 //!
 //! Everything that a decision needs is in the [`Observation`]; what is unknown stays unknown there. A plan ends where
 //! its information ends: after a switchover, for example, the unit has to observe the new primary before it can plan
@@ -13,6 +14,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod data_source;
 #[cfg(feature = "simulation")]
 pub mod decorated;
 pub mod detection;
@@ -32,6 +34,7 @@ mod peer_values;
 mod reason;
 pub mod refresh;
 pub mod rotation;
+pub mod shutdown;
 mod step;
 mod steps;
 mod succession;

@@ -19,9 +19,10 @@ pub(crate) fn request(seen: &Observation, purpose: LockPurpose, why: &str) -> Pl
         return Plan::act(vec![Step::RequestLock(purpose)], why);
     }
     let holder = seen.lock_holder().filter(|holder| **holder != seen.me);
+    let of_holder = holder.and_then(|holder| seen.units.get(holder)?.data.lock.wants);
     Plan::Wait(Reason::Lock {
         holder: holder.cloned(),
-        kind: purpose,
+        kind: of_holder.unwrap_or(purpose),
     })
 }
 
@@ -85,6 +86,13 @@ pub(crate) fn wait_without_locks(seen: &Observation, reason: Reason) -> Plan {
     } else {
         Plan::ActAndWait { steps, reason }
     }
+}
+
+/// Plans to wait for a later hook, and declines a lock that this unit has never requested. The leader sees that as a
+/// release.
+pub(crate) fn decline(reason: Reason) -> Plan {
+    let steps = vec![Step::ReleaseLock];
+    Plan::ActAndWait { steps, reason }
 }
 
 /// Returns the steps that release the lock and the lease after a step has failed, so that other units can continue.

@@ -157,9 +157,6 @@ pub struct Local {
     pub has_data: bool,
     /// Whether that data set is complete: saved at a clean shutdown, or logged write by write.
     pub complete_data: bool,
-    /// Whether it is nevertheless older than its recorded position: the server had not written a full sync to disk yet.
-    #[serde(default)]
-    pub outdated_data: bool,
     /// Whether the data set is so large that loading it takes longer than promoting a replica.
     pub slow_to_load: bool,
     /// Whether Sentinel's own file exists.
@@ -192,7 +189,6 @@ impl Local {
             identity: None,
             has_data: false,
             complete_data: false,
-            outdated_data: false,
             slow_to_load: false,
             has_sentinel_file: false,
             sentinel_file: SentinelFile {

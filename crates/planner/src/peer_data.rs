@@ -139,7 +139,7 @@ pub struct Bootstrap {
     pub generation: u64,
     /// Reason for the decision.
     pub reason: BootstrapReason,
-    /// Whether it has been carried out.
+    /// Whether it has been applied.
     pub done: bool,
 }
 
@@ -272,6 +272,9 @@ pub struct Position {
     pub primary: bool,
     /// Whether the server was shut down cleanly afterwards.
     pub clean: bool,
+    /// The earlier position that the files hold, if the server ended before it had written a full sync to disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outdated: Option<Box<Self>>,
     /// Time of the record in seconds since 1970 by the unit's own clock.
     #[serde(deserialize_with = "count")]
     pub recorded_at: u64,
@@ -553,6 +556,7 @@ mod tests {
                     epoch: 3,
                     primary: true,
                     clean: true,
+                    outdated: None,
                     recorded_at: 5,
                 },
             }),

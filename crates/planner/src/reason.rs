@@ -53,7 +53,7 @@ pub enum Reason {
     Lock {
         /// Unit that holds the lock.
         holder: Option<UnitName>,
-        /// What this unit needs the lock for.
+        /// What that unit holds it for.
         kind: LockPurpose,
     },
     /// Another unit holds the membership lease.

@@ -18,7 +18,7 @@ const ROUNDS_MAX: usize = 40;
 const OBSERVATIONS_MAX: usize = 60;
 
 #[derive(Clone)]
-struct Member {
+struct ModelUnit {
     data: UnitData,
     dying: bool,
     dead: bool,
@@ -33,7 +33,7 @@ struct Member {
 }
 
 struct World {
-    units: BTreeMap<UnitName, Member>,
+    units: BTreeMap<UnitName, ModelUnit>,
     app: AppData,
     lease: Option<UnitName>,
     leader: UnitName,
@@ -66,7 +66,7 @@ impl World {
                 generation: 1,
                 position: known.data.position.clone(),
             });
-            let member = Member {
+            let member = ModelUnit {
                 data: known.data.clone(),
                 dying: known.dying,
                 dead: member && server.is_none(),
@@ -92,7 +92,7 @@ impl World {
     }
 
     fn serving(&self) -> Vec<UnitName> {
-        let primary = |member: &Member| {
+        let primary = |member: &ModelUnit| {
             let server = member.server.as_ref();
             server.is_some_and(|server| server.role == Role::Primary)
         };
@@ -192,7 +192,7 @@ impl World {
         panic!("the hook of {me} never ends");
     }
 
-    fn own(&mut self, me: &UnitName) -> &mut Member {
+    fn own(&mut self, me: &UnitName) -> &mut ModelUnit {
         self.units.get_mut(me).unwrap()
     }
 
@@ -350,6 +350,7 @@ impl World {
             epoch: 1,
             primary: server.role == Role::Primary,
             clean,
+            outdated: None,
             recorded_at: 1,
         });
         mine.position = position.or(known);
@@ -367,7 +368,7 @@ impl World {
     /// Makes `to` the primary and all other servers its replicas.
     fn change_roles(&mut self, to: &UnitName) {
         assert!(self.units[to].full, "{to} does not have all data");
-        let version = |member: &Member| member.server.as_ref().and_then(|it| it.version.clone());
+        let version = |member: &ModelUnit| member.server.as_ref().and_then(|it| it.version.clone());
         let newest = self.units.values().filter_map(version).max();
         let behind = self
             .units
@@ -475,7 +476,8 @@ impl World {
             }
         }
         if serving.is_empty() && running >= needed && needed > 0 {
-            let able = |member: &Member| member.server.as_ref().is_some_and(|it| it.priority > 0);
+            let able =
+                |member: &ModelUnit| member.server.as_ref().is_some_and(|it| it.priority > 0);
             let next = self.units.iter().find(|(_, it)| able(it) && it.full);
             if let Some((next, _)) = next.map(|(name, it)| (name.clone(), it.full)) {
                 self.change_roles(&next);

@@ -9,7 +9,8 @@
 //! | a failover is running, or a unit that may have newer data is missing | [`Succession::Await`] |
 //! | no Sentinel knows a primary, or only one that is no unit | [`Succession::Undecided`]; the leader chooses the best copy ([`crate::leader`]), or a person does |
 //!
-//! [`crate::takeover`] chooses the successor of a primary that still works.
+//! [`crate::takeover`] chooses the successor of a primary that still works. [`crate::shutdown`] and
+//! [`crate::data_source`] apply both to a unit that shuts down and to the order of a person.
 
 use super::{
     facts::Consensus,
@@ -45,7 +46,7 @@ pub(crate) enum Succession {
     },
     /// The local unit, whose server has to start as primary.
     Start {
-        /// Generation of the leader's decision that this carries out, if any.
+        /// Generation of the leader's decision that this applies, if any.
         decision: Option<u64>,
         /// Why it may start.
         why: &'static str,
@@ -120,7 +121,7 @@ fn of_active(seen: &Observation, server: &Server) -> Succession {
     }
 }
 
-/// Carries out the order of a person who chose the data of this unit.
+/// Applies the order of a person who chose the data of this unit.
 ///
 /// The order is valid until the leader has seen a primary that no Sentinel contradicts.
 fn chosen_by_person(seen: &Observation, server: &Server) -> Option<Succession> {
@@ -359,7 +360,7 @@ fn was_replaced(seen: &Observation, server: &Server) -> bool {
     server.role == Role::Primary && fenced && earlier
 }
 
-/// Returns the generation of the leader's decision that this unit has to carry out, if any.
+/// Returns the generation of the leader's decision that this unit has to apply, if any.
 pub(crate) fn pending_decision(seen: &Observation) -> Option<u64> {
     let bootstrap = seen.app.bootstrap.as_ref()?;
     // Another deployment has its own generations.
@@ -537,14 +538,10 @@ fn best_copy(seen: &Observation, voters: usize) -> Succession {
     let owner = address_owner(seen);
     let is_complete = seen.local.has_data
         && seen.local.complete_data
-        && !seen.local.outdated_data
+        && seen.recorded().is_none_or(|last| last.outdated.is_none())
         && seen.local.identity.is_some()
         && owner.is_none();
-    // A replica that has not synced since it started may have less data than this unit.
-    let promotable = |to: &UnitName| {
-        seen.server(to).is_some_and(|server| server.priority > 0) || failover_overdue(seen)
-    };
-    if let Some(to) = seen.best_replica().filter(promotable) {
+    if let Some(to) = promotable_replica(seen) {
         // Writes that this server accepts before the others follow the promoted replica would be lost.
         if about_to_be_replaced(seen, voters) {
             return Succession::Await(Reason::FailingOver);
@@ -576,6 +573,19 @@ fn best_copy(seen: &Observation, voters: usize) -> Succession {
         return Succession::Start { decision, why };
     }
     Succession::Undecided(Reason::BestCopyMissing(seen.me.clone()))
+}
+
+/// Returns the best replica to replace the stopped server of this unit. One that has not synced since it started may
+/// have less data than this unit, and counts only after a long outage.
+pub(crate) fn promotable_replica(seen: &Observation) -> Option<UnitName> {
+    seen.best_replica().filter(|to| {
+        seen.server(to).is_some_and(|server| server.priority > 0) || failover_overdue(seen)
+    })
+}
+
+/// Returns whether Sentinel is replacing this unit's server, or begins to at any moment.
+pub(crate) fn is_left_to_sentinel(seen: &Observation) -> bool {
+    seen.failing_over() || about_to_be_replaced(seen, possible_voters(seen))
 }
 
 /// Returns whether the replica `to` may have received writes that are missing from this unit's log.

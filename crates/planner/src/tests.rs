@@ -281,6 +281,7 @@ fn a_replaced_primary_steps_down_although_the_new_one_does_not_answer() {
     let mut other = replaced();
     other.me = super::fixture::unit(2);
     other.local.address = "10.0.0.2".to_owned();
+    other.local.identity = seen("me=2 0:P 2:Ro").local.identity;
     assert_eq!(show(&plan(&other)), waits);
     // A replica follows it, so it may have accepted writes.
     let mut followed = replaced();
@@ -1024,6 +1025,7 @@ fn data_on_existing_storage_is_compared_before_a_unit_becomes_primary() {
         epoch: 1,
         primary: true,
         clean: true,
+        outdated: None,
         recorded_at: 1,
     };
     observation.local.has_data = true;
@@ -1245,6 +1247,7 @@ fn the_leader_reports_the_storage_with_the_data_before_the_last_unit_leaves() {
                 epoch: 1,
                 primary: true,
                 clean: false,
+                outdated: None,
                 recorded_at: 1,
             },
         });
@@ -1400,4 +1403,31 @@ fn a_chosen_unit_does_not_start_empty_while_another_has_data() {
         "me=0 chosen=0 0:Psze 1:Jzo",
         "wait: the chosen unit has no data, but valkey/1 has: run action `confirm-data-source` with that unit",
     )]);
+}
+
+#[test]
+fn a_waiting_unit_says_what_the_holder_of_the_lock_does() {
+    let mut seen = seen("me=3 asks lock=1 0:P 1:R 2:R 3:N");
+    let holder = seen.units.get_mut(&unit(1)).unwrap();
+    holder.data.lock.wants = Some(super::peer_data::LockPurpose::Restart);
+    assert_eq!(show(&plan(&seen)), "wait: waiting for valkey/1 to restart");
+}
+
+#[test]
+fn replicas_are_ranked_by_what_their_files_hold() {
+    // valkey/1 had more than valkey/2, whose offset is 100, but had not written it to disk.
+    for (logged, expected) in [(Some(150), 1), (Some(50), 2), (None, 2)] {
+        let mut seen = seen("me=1 0:X 1:Ro 2:Ro names=0");
+        let identity = seen.local.identity.as_mut().unwrap();
+        let last = identity.position.as_mut().unwrap();
+        last.offset = 200;
+        let last = last.clone();
+        identity.fall_back_to(logged.map(|offset| Position { offset, ..last }));
+        // Its server has started without a hook.
+        assert_eq!(plan(&seen).steps(), [Step::RecordPosition]);
+        let published = seen.position_to_record(false, seen.now);
+        seen.units.get_mut(&unit(1)).unwrap().data.position = published;
+        assert!(!plan(&seen).steps().contains(&Step::RecordPosition));
+        assert_eq!(seen.best_replica(), Some(unit(expected)), "{logged:?}");
+    }
 }

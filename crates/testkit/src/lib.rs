@@ -24,6 +24,7 @@ pub mod drills;
 pub mod failing_starts;
 pub mod files;
 pub mod hooks;
+pub mod large_data;
 pub mod load;
 pub mod logins;
 pub mod meanwhile;

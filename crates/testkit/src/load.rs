@@ -8,7 +8,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     ops::RangeInclusive,
     sync::{
-        Arc, Mutex,
+        Arc, Condvar, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, JoinHandle},
@@ -24,7 +24,7 @@ use crate::{
 const FILL_BYTES: usize = 1024;
 /// Timeout for an answer. It is longer than any pause of a healthy server.
 const ANSWER: Duration = Duration::from_secs(20);
-/// Pause of a connection after an error.
+/// Pause of a connection after an error, unless a Sentinel announces another primary.
 const RETRY: Duration = Duration::from_millis(10);
 /// How often a thread that listens to a Sentinel checks whether the load has ended.
 const LISTEN: Duration = Duration::from_millis(500);
@@ -43,6 +43,16 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// 50 connections that each wait for one write of 100 bytes at a time, like most applications.
+    pub const fn single() -> Self {
+        Self {
+            connections: 50,
+            batch: 1,
+            value_bytes: 100..=100,
+            keys: 1024,
+        }
+    }
+
     /// 50 connections that replace values of 1 KiB all over `mib` MiB of data.
     pub fn small(mib: usize) -> Self {
         Self {
@@ -73,6 +83,8 @@ pub struct Period {
     pub refused: usize,
     /// Longest time in which no connection had a write acknowledged.
     pub gap: Duration,
+    /// Time from the last acknowledgement of one primary to the first one of the next.
+    pub change: Duration,
 }
 
 struct Shared {
@@ -81,8 +93,9 @@ struct Shared {
     ledger: String,
     password: String,
     primary: Mutex<IpAddr>,
-    /// The current period, and when the last write was acknowledged.
-    period: Mutex<(Period, Instant)>,
+    announced: Condvar,
+    /// The current period, and when and by whom the last write was acknowledged.
+    period: Mutex<(Period, Instant, IpAddr)>,
     stop: AtomicBool,
 }
 
@@ -101,7 +114,8 @@ impl Load {
             ledger: format!("ledger:{}", fastrand::u64(..)),
             password: model.passwords().server.clone(),
             primary: Mutex::new(primary),
-            period: Mutex::new((Period::default(), Instant::now())),
+            announced: Condvar::new(),
+            period: Mutex::new((Period::default(), Instant::now(), primary)),
             stop: AtomicBool::new(false),
         });
         for unit in model.units() {
@@ -128,7 +142,7 @@ impl Load {
     pub fn period(&self, model: &Model) -> Period {
         let asked = Instant::now();
         model.wait_until("a write is acknowledged", A_UNIT * 5, || {
-            let (period, last) = &mut *self.shared.period.lock().unwrap();
+            let (period, last, _) = &mut *self.shared.period.lock().unwrap();
             if *last > asked {
                 Ok(std::mem::take(period))
             } else {
@@ -145,7 +159,8 @@ impl Load {
             .drain(..)
             .map(|it| it.join().unwrap())
             .collect();
-        let mut wire = self.shared.connect().expect("the primary answers");
+        let mut wire =
+            connect(self.shared.primary(), &self.shared.password).expect("the primary answers");
         let (mut lost, mut all) = (0, 0);
         for (number, log) in logs.iter().enumerate() {
             let ledger = format!("{}:{number}", self.shared.ledger);
@@ -183,9 +198,8 @@ impl Shared {
         !self.stop.load(Ordering::Relaxed)
     }
 
-    fn connect(&self) -> io::Result<Wire> {
-        let primary = *self.primary.lock().unwrap();
-        connect(primary, &self.password)
+    fn primary(&self) -> IpAddr {
+        *self.primary.lock().unwrap()
     }
 
     /// Follows what one Sentinel announces.
@@ -201,6 +215,7 @@ impl Shared {
             let text = message.list().last().and_then(Reply::text);
             if let Some(new) = text.and_then(|text| text.split(' ').nth(3)?.parse().ok()) {
                 *self.primary.lock().unwrap() = new;
+                self.announced.notify_all();
             }
         }
         Ok(())
@@ -211,21 +226,35 @@ impl Shared {
         let noise = noise(*self.shape.value_bytes.end());
         let mut log = Vec::new();
         while self.runs() {
-            if let Ok(mut wire) = self.connect() {
+            let server = self.primary();
+            if let Ok(mut wire) = connect(server, &self.password) {
                 while self.runs() {
-                    let acknowledged = self.batch(&mut wire, &noise, &ledger, log.len()).is_ok();
+                    let acknowledged = self
+                        .batch(server, &mut wire, &noise, &ledger, log.len())
+                        .is_ok();
                     log.push(acknowledged);
                     if !acknowledged {
                         break;
                     }
                 }
             }
-            thread::sleep(RETRY);
+            let primary = self.primary.lock().unwrap();
+            drop(
+                self.announced
+                    .wait_timeout_while(primary, RETRY, |primary| *primary == server),
+            );
         }
         log
     }
 
-    fn batch(&self, wire: &mut Wire, noise: &str, ledger: &str, number: usize) -> io::Result<()> {
+    fn batch(
+        &self,
+        server: IpAddr,
+        wire: &mut Wire,
+        noise: &str,
+        ledger: &str,
+        number: usize,
+    ) -> io::Result<()> {
         let shape = &self.shape;
         let keys: Vec<String> = (0..shape.batch)
             .map(|_| key(fastrand::usize(..shape.keys)))
@@ -238,14 +267,17 @@ impl Shared {
         commands.extend(keys.iter().map(|key| vec!["SET", key, value]));
         commands.extend([vec!["SETBIT", ledger, &bit, "1"], vec!["EXEC"]]);
         let replies = wire.call_all(&commands)?;
-        let (period, last) = &mut *self.period.lock().unwrap();
+        let (period, last, last_server) = &mut *self.period.lock().unwrap();
         if let Some(refusal) = refusal(&replies) {
             period.refused += usize::from(refusal.contains("NOREPLICAS"));
             return Err(io::Error::other(refusal));
         }
         period.writes += shape.batch;
         period.gap = period.gap.max(last.elapsed());
-        *last = Instant::now();
+        if *last_server != server {
+            period.change = period.change.max(last.elapsed());
+        }
+        (*last, *last_server) = (Instant::now(), server);
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ pub const SERVER_TLS_PORT: u16 = 6380;
 pub const SENTINEL_PORT: u16 = 26379;
 /// Timeout for one `juju-local` command. The tests wait for conditions themselves.
 const COMMAND: Duration = Duration::from_secs(120);
-/// Interval at which conditions are checked.
+/// Shortest interval at which conditions are checked.
 const POLL: Duration = Duration::from_millis(100);
 /// Timeout for an answer of a server or Sentinel.
 const ANSWER: Duration = Duration::from_secs(2);
@@ -125,6 +125,8 @@ impl Model {
     }
 
     /// Creates an empty model that uses the system's Valkey, and runs while no other model does.
+    ///
+    /// Such a test belongs in a module `alone`, which `scripts/test` runs after all other tests.
     pub fn alone() -> Self {
         Self::local(Slot::take_all(), None)
     }
@@ -537,6 +539,7 @@ impl Model {
     ) -> T {
         let deadline = Instant::now() + limit;
         loop {
+            let asked = Instant::now();
             match condition() {
                 Ok(value) => return value,
                 Err(reason) if Instant::now() >= deadline => {
@@ -545,7 +548,8 @@ impl Model {
                         self.describe()
                     )
                 }
-                Err(_) => thread::sleep(POLL),
+                // On a busy machine, frequent checks would delay what they wait for.
+                Err(_) => thread::sleep((asked.elapsed() * 10).clamp(POLL, POLL * 4)),
             }
         }
     }

@@ -49,11 +49,15 @@ pub fn shared() -> PathBuf {
 
 /// Builds the programs of the repository once and returns the path of program `name`.
 ///
-/// This is necessary because cargo builds only the programs of a test's own package for it.
+/// This is necessary because cargo builds only the programs of a test's own package for it. `scripts/test` builds them
+/// itself, and says so with `PROGRAMS_ARE_BUILT`.
 fn program(name: &str) -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     let folder = BUILT.get_or_init(|| {
         let folder = built();
+        if env::var_os("PROGRAMS_ARE_BUILT").is_some() {
+            return folder;
+        }
         let profile = match folder.file_name().and_then(|name| name.to_str()) {
             Some("debug") | None => "dev",
             Some(other) => other,
@@ -81,7 +85,7 @@ fn program(name: &str) -> PathBuf {
     folder.join(name)
 }
 
-/// Returns the path of the charm's program without its debug information. That is most of its size, and tests copy it
+/// Returns the path of the charm's program without its symbols. They are much of its size, and tests copy it
 /// for each unit.
 #[must_use]
 pub fn charm() -> PathBuf {
@@ -96,7 +100,7 @@ pub fn charm() -> PathBuf {
         );
         let mut command = Command::new("strip");
         command
-            .args(["--strip-debug", "-o"])
+            .args(["--strip-all", "-o"])
             .arg(&own)
             .arg(program("valkey-operator"));
         assert!(

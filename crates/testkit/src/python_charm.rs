@@ -38,7 +38,7 @@ pub fn prepare(source: &Path, libraries: &[&str]) -> PythonCharm {
     let name = source.file_name().expect("a charm has a name");
     let place = shared().join("python-charms").join(name);
     let mark = place.join("venv/.complete");
-    let wanted = format!("{} {interpreter}", libraries.join(" "));
+    let wanted = format!("{} for {interpreter}", libraries.join(" "));
     if fs::read_to_string(&mark).is_ok_and(|found| found == wanted) {
         copy(source, &place);
         return PythonCharm { place, interpreter };
@@ -73,6 +73,8 @@ pub fn prepare(source: &Path, libraries: &[&str]) -> PythonCharm {
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program)
         .args(arguments)
+        // Compiled modules then stay valid in copies of the charm, whose files have other times.
+        .env("SOURCE_DATE_EPOCH", "1700000000")
         .output()
         .map_err(|error| error.to_string())?;
     if output.status.success() {
@@ -92,6 +94,10 @@ fn copy(from: &Path, to: &Path) {
         let (source, target) = (entry.path(), to.join(entry.file_name()));
         if source.is_dir() {
             copy(&source, &target);
+            continue;
+        }
+        // Another test may be deploying the charm, and would stumble over the temporary file.
+        if fs::read(&source).ok() == fs::read(&target).ok() {
             continue;
         }
         let fresh = target.with_extension("new");

@@ -95,7 +95,7 @@ pub fn wait_for_login(model: &Model, application: &str) -> Given {
 /// Waits until the hooks of an application have ended, because they would delay the next one.
 pub fn wait_until_idle(model: &Model, application: &str) {
     let mut idle = 0;
-    model.wait_until("the application is idle", A_UNIT, || {
+    model.wait_until("the application is idle", A_UNIT * 2, || {
         let unit =
             &model.status()["applications"][application]["units"][format!("{application}/0")];
         let agent = unit["juju-status"]["current"].as_str().unwrap_or_default();

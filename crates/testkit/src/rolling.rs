@@ -147,7 +147,7 @@ fn watch(model: &Model, done: &AtomicBool) -> Story {
     loop {
         // Query the servers once more at the end, when they have settled.
         let ends = done.load(Ordering::Relaxed);
-        let mut down = 0;
+        let mut down = Vec::new();
         if moved || model.are_pods() && units.len() < last.len() {
             // A pod that is created again gets another address, and has none until then.
             units = model.units();
@@ -164,7 +164,7 @@ fn watch(model: &Model, done: &AtomicBool) -> Story {
                 Some(state)
             });
             let Some(state) = answer else {
-                down += 1;
+                down.push(unit);
                 moved |= model.are_pods();
                 continue;
             };
@@ -192,7 +192,14 @@ fn watch(model: &Model, done: &AtomicBool) -> Story {
             story.full += state.full - full;
             story.partial += state.partial - partial;
         }
-        story.most_down = story.most_down.max(down);
+        if down.len() > 1 {
+            // The servers were asked one after another, and one may have returned before the next one stopped.
+            down.retain(|unit| {
+                let wire = model.server(unit.address).ok();
+                wire.and_then(|mut it| ask(&mut it)).is_none()
+            });
+        }
+        story.most_down = story.most_down.max(down.len());
         if ends {
             return story;
         }

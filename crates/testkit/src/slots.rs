@@ -8,9 +8,9 @@ use std::{
 
 use rustix::fs::{FlockOperation, flock};
 
-/// Maximum number of concurrent models. Each has several servers and agents, which wait half of the time, and the test
+/// Maximum number of concurrent models. Each has several servers and agents, which wait most of the time, and the test
 /// machines have two cores.
-const SLOTS: usize = 3;
+const SLOTS: usize = 4;
 
 /// Time limit for waiting for a slot. It is longer than a run of all end-to-end tests.
 const WAIT: Duration = Duration::from_secs(45 * 60);

@@ -9,12 +9,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use redis::aio::MultiplexedConnection;
 use tempfile::TempDir;
 use valkey::configuration::{
     LogLevel, Options, SentinelSettings, ServerSettings, StartFrom, sentinel_users, server_users,
 };
 use valkey::limits::{SENTINEL_PORT, SERVER_PORT};
 use valkey::{Credentials, Endpoint, InternalUser, Role, SentinelClient, ServerClient, Version};
+
+/// How long a running process may take to answer on a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The detection time with which Sentinels start. It is short, so that tests of failovers are.
+pub const DETECTION: Duration = Duration::from_secs(1);
 
 /// Returns the valkey-server to test: `VALKEY_SERVER` if that is set, otherwise the one in `PATH`.
 pub fn server_program() -> PathBuf {
@@ -197,6 +204,30 @@ impl Cluster {
         Self::start_with(count, true).await
     }
 
+    /// Like [`Cluster::start`], for tests that need no failover: a busy machine must not cause one.
+    pub async fn without_failovers(count: usize) -> Self {
+        let cluster = Self::start(count).await;
+        cluster.prevent_failovers().await;
+        cluster
+    }
+
+    /// Makes the detection time longer than a test.
+    pub async fn prevent_failovers(&self) {
+        self.set_detection(Duration::from_secs(30)).await;
+    }
+
+    /// Sets how long a server must be silent before the Sentinels consider it down.
+    pub async fn set_detection(&self, detection: Duration) {
+        let ms = detection.as_millis().to_string();
+        for index in 0..self.nodes.len() {
+            let sentinel = self.sentinel(index).await;
+            sentinel
+                .set(&[("down-after-milliseconds", &ms)])
+                .await
+                .unwrap();
+        }
+    }
+
     /// Like [`Cluster::start`], with Sentinel's default periods if `fast` is `false`.
     pub async fn start_with(count: usize, fast: bool) -> Self {
         let mut cluster = Self::servers(count).await;
@@ -363,7 +394,7 @@ impl Cluster {
                 users_file: users.clone(),
                 primary: self.nodes[primary].server.clone(),
                 quorum: u64::try_from(quorum).unwrap(),
-                detection: Duration::from_secs(1),
+                detection: DETECTION,
                 credentials: self.credentials.clone(),
                 log_level: LogLevel::Notice,
                 tls: None,
@@ -404,13 +435,21 @@ impl Cluster {
             .ok()
     }
 
-    /// Connects to a server as the charm.
+    /// Connects to a server as the charm, as soon as it answers.
     pub async fn server(&self, index: usize) -> ServerClient {
-        self.try_server(index).await.expect("the server answers")
+        eventually("the server answers", PATIENCE, || self.try_server(index)).await
     }
 
-    /// Connects to a server as a client with all permissions.
-    pub async fn connection(&self, index: usize) -> redis::aio::MultiplexedConnection {
+    /// Connects to a server as a client with all permissions, as soon as it answers.
+    pub async fn connection(&self, index: usize) -> MultiplexedConnection {
+        eventually("the server answers", PATIENCE, || {
+            self.try_connection(index)
+        })
+        .await
+    }
+
+    /// Connects to a server as a client with all permissions. Returns `None` if that fails.
+    pub async fn try_connection(&self, index: usize) -> Option<MultiplexedConnection> {
         use redis::IntoConnectionInfo as _;
         let user = InternalUser::CharmedOperator;
         let settings = redis::RedisConnectionInfo::default()
@@ -421,10 +460,9 @@ impl Cluster {
         let info = (host, SERVER_PORT).into_connection_info().unwrap();
         let client = redis::Client::open(info.set_redis_settings(settings)).unwrap();
         // The default timeout of half a second is too short on a busy machine.
-        let config =
-            redis::AsyncConnectionConfig::new().set_response_timeout(Some(Duration::from_secs(10)));
+        let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(PATIENCE));
         let connection = client.get_multiplexed_async_connection_with_config(&config);
-        connection.await.unwrap()
+        connection.await.ok()
     }
 
     /// Writes the given number of keys to a server.
@@ -446,11 +484,12 @@ impl Cluster {
             .ok()
     }
 
-    /// Connects to a Sentinel as the charm.
+    /// Connects to a Sentinel as the charm, as soon as it answers.
     pub async fn sentinel(&self, index: usize) -> SentinelClient {
-        self.try_sentinel(index)
-            .await
-            .expect("the Sentinel answers")
+        eventually("the Sentinel answers", PATIENCE, || {
+            self.try_sentinel(index)
+        })
+        .await
     }
 
     /// Returns the addresses of all Sentinels.

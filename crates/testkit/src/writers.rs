@@ -16,12 +16,15 @@ use super::{
     names::PodNames,
     wire::{Reply, Wire},
     writes::{
-        Found, act_as_client, ask_sentinel, is_primary, lock, longest_gap, look_for, payload,
+        Found, act_as_client, ask_sentinel, find_keys, is_primary, lock, longest_gap, payload,
     },
 };
 
-/// Pause after each write. It limits the load, because clients and servers share two cores.
+/// Pause after each write. It is short, so that gaps can be measured.
 const PAUSE: Duration = Duration::from_millis(2);
+
+/// The same for the default set, which runs in several tests at once. Together, its writers write every 2 ms.
+const USUAL_PAUSE: Duration = Duration::from_millis(8);
 /// Pause after a failed write.
 const RETRY: Duration = Duration::from_millis(5);
 /// Timeout of a write. The client then reconnects.
@@ -53,6 +56,7 @@ struct Acknowledged {
 #[derive(Debug)]
 struct Shared {
     stop: AtomicBool,
+    pause: Duration,
     addresses: Mutex<Vec<IpAddr>>,
     /// DNS resolver, if units have host names. Names are then resolved for every connection.
     names: Option<PodNames>,
@@ -109,9 +113,14 @@ pub struct Writers {
 impl Writers {
     /// Starts writers of the given kinds.
     pub fn start(model: &Model, kinds: &[Kind]) -> Self {
+        Self::paced(model, kinds, PAUSE)
+    }
+
+    fn paced(model: &Model, kinds: &[Kind], pause: Duration) -> Self {
         let passwords = model.passwords();
         let shared = Arc::new(Shared {
             stop: AtomicBool::new(false),
+            pause,
             addresses: Mutex::new(addresses(model)),
             names: model.names(),
             server_password: passwords.server.clone(),
@@ -141,7 +150,7 @@ impl Writers {
 
     /// Starts the default set: three writers that follow Sentinel and one that keeps its connection.
     pub fn start_usual(model: &Model) -> Self {
-        Self::start(
+        Self::paced(
             model,
             &[
                 Kind::FollowsSentinel,
@@ -149,6 +158,7 @@ impl Writers {
                 Kind::FollowsSentinel,
                 Kind::Stays,
             ],
+            USUAL_PAUSE,
         )
     }
 
@@ -221,7 +231,7 @@ impl Writers {
             let log = lock(log);
             verdict.acknowledged += log.len();
             let keys: Vec<String> = log.iter().map(|write| key(writer, write.number)).collect();
-            for (key, found) in keys.iter().zip(look_for(&mut wire, &keys)) {
+            for (key, found) in keys.iter().zip(find_keys(&mut wire, &keys)) {
                 let wrong = match found {
                     Found::Right => continue,
                     Found::Wrong(_) => &mut verdict.corrupt,
@@ -292,14 +302,13 @@ fn write_on(writer: usize, kind: Kind, shared: &Shared, log: &Mutex<Vec<Acknowle
             continue;
         };
         number += 1;
-        let key = key(writer, number);
-        match wire.call(&["SET", &key, &payload(&key)]) {
+        match write(wire, &key(writer, number), number % 2 == 0) {
             Ok(Reply::Text(text)) if text == "OK" => {
                 lock(log).push(Acknowledged {
                     number,
                     at: Instant::now(),
                 });
-                thread::sleep(PAUSE);
+                thread::sleep(shared.pause);
             }
             // The server is no longer the primary, or its write fence is engaged.
             Ok(_) => {
@@ -314,6 +323,19 @@ fn write_on(writer: usize, kind: Kind, shared: &Shared, log: &Mutex<Vec<Acknowle
             }
         }
     }
+}
+
+/// Writes a key, and returns the reply to that write. Servers log, replay and replicate transactions in their own way.
+fn write(wire: &mut Wire, key: &str, in_transaction: bool) -> io::Result<Reply> {
+    let payload = payload(key);
+    let set = vec!["SET", key, &payload];
+    if !in_transaction {
+        return wire.call(&set);
+    }
+    // With a single write, the server would pass it on without the transaction.
+    let replies = wire.call_all(&[vec!["MULTI"], vec!["SET", key, ""], set, vec!["EXEC"]])?;
+    let result = replies.last().and_then(|results| results.list().last());
+    Ok(result.cloned().unwrap_or(Reply::Nil))
 }
 
 /// Connects to the primary that the first reachable Sentinel names, like Sentinel's clients.

@@ -42,7 +42,7 @@ pub fn payload(key: &str) -> String {
 /// # Panics
 ///
 /// If the server does not answer.
-pub fn look_for(wire: &mut Wire, keys: &[String]) -> Vec<Found> {
+pub fn find_keys(wire: &mut Wire, keys: &[String]) -> Vec<Found> {
     let mut found = Vec::with_capacity(keys.len());
     for batch in keys.chunks(BATCH) {
         let command: Vec<&str> = ["MGET"]

@@ -85,13 +85,11 @@ impl ServerClient {
         // Only a flush in progress makes a server answer clients before it has written their commands.
         let is_postponed =
             number("aof_pending_bio_fsync") > Some(0) && number("aof_buffer_length") > Some(0);
-        let is_rewriting =
-            info.persistence.aof_rewrite_in_progress || number("aof_rewrite_scheduled") > Some(0);
         let works = info.persistence.aof_enabled
             && info.persistence.aof_last_write_ok
             && info.loading.is_none();
         Ok(Status {
-            is_on_disk: works && !is_postponed && !is_rewriting,
+            is_on_disk: works && !is_postponed && !info.persistence.rewrites_log(),
             reconfigured: fields.get("cmdstat_config|set").map(str::to_owned),
             info,
         })

@@ -4,17 +4,19 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::ErrorKind;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisResult, Value, cmd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{COMMAND_TIMEOUT, CONNECT_TIMEOUT, FULL_RETRY, REPLY_WORD_MAX_BYTES};
-use crate::stream::{Allowance, Bounded, connect};
+use crate::stream::{Allowance, Bounded};
 use crate::trusted::is_trusted;
 use crate::{Endpoint, Password, ValkeyError, encryption, names};
 
@@ -268,6 +270,37 @@ async fn stream_to(endpoint: &Endpoint, host: &str, login: &Login) -> std::io::R
         std::io::Error::new(error.kind(), format!("no TLS on port {port}: {error}"))
     };
     Ok(Bounded::new(encrypted.map_err(refused)?))
+}
+
+/// The address of this process's unit, if that is on the loopback interface.
+static SOURCE: OnceLock<IpAddr> = OnceLock::new();
+
+/// Sets the address of this process's unit.
+///
+/// Units that share a machine have loopback addresses. They connect from their own one, so that whoever is cut off from
+/// the others still reaches its own processes, and only those. Elsewhere, the system selects the address.
+pub fn connect_from(address: &str) {
+    if let Some(address) = address.parse().ok().filter(IpAddr::is_loopback) {
+        let _ = SOURCE.set(address);
+    }
+}
+
+/// Connects to a host, usually an address. This has no time limit of its own; the caller has to set one.
+///
+/// It is private, so that no password bypasses the checks and the encryption of [`connected`].
+async fn connect(host: &str, port: u16) -> std::io::Result<TcpStream> {
+    let stream = match (SOURCE.get(), host.parse()) {
+        (Some(IpAddr::V4(source)), Ok(IpAddr::V4(to))) if to.is_loopback() => {
+            let socket = TcpSocket::new_v4()?;
+            socket.bind(SocketAddr::new(IpAddr::V4(*source), 0))?;
+            socket
+                .connect(SocketAddr::new(IpAddr::V4(to), port))
+                .await?
+        }
+        _ => TcpStream::connect((host, port)).await?,
+    };
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 /// Reads up to the end of the first line, which is all that follows a login.

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::connection::{Connection, Login, list_of, number_of, text_of};
 use crate::limits::{
     CLIENT_LIST_BYTES_MAX, IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT,
-    IMPORT_KEYS_MAX, IMPORT_PATIENCE, IMPORT_RETRY, IMPORT_TELL_PERIOD, LEASE_KEY,
+    IMPORT_KEYS_MAX, IMPORT_PATIENCE, IMPORT_REPORT_PERIOD, IMPORT_RETRY, LEASE_KEY,
 };
 use crate::rdb::RdbError;
 use crate::{Endpoint, InternalUser, ServerClient, ValkeyError};
@@ -337,7 +337,7 @@ impl<'a> Import<'a> {
                 let (some, bytes) = self.copy_keys(&keys).await?;
                 copied += some;
                 count = next_count(some, bytes);
-                if last_report.elapsed() >= IMPORT_TELL_PERIOD {
+                if last_report.elapsed() >= IMPORT_REPORT_PERIOD {
                     last_report = Instant::now();
                     report(copied).await;
                 }
@@ -651,7 +651,7 @@ pub fn took_writes(before: &DataFacts, after: &DataFacts) -> bool {
 }
 
 /// Time between two such readings.
-pub const WRITES_LOOK: Duration = Duration::from_secs(2);
+pub const WRITES_SAMPLE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

@@ -39,7 +39,7 @@ pub mod trusted;
 pub mod users_secret;
 pub mod version;
 
-pub use connection::{Login, needs_no_password};
+pub use connection::{Login, connect_from, needs_no_password};
 pub use credentials::{Credentials, InternalUser, Password};
 pub use encryption::encrypt;
 pub use endpoint::Endpoint;
@@ -48,6 +48,5 @@ pub use sentinel::SentinelClient;
 pub use sentinel_view::{PrimaryView, ReplicaView, SentinelPeer};
 pub use server::ServerClient;
 pub use server_info::{Role, ServerInfo};
-pub use stream::connect_from;
 pub use users_secret::UsersSecret;
 pub use version::Version;

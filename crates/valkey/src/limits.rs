@@ -144,7 +144,7 @@ pub const SWITCHOVER_SYNC_LIMIT: Duration = Duration::from_secs(10);
 
 /// How far a target may be behind before a switchover slows writes down, in bytes. A replica on a busy machine applies
 /// that within about 10 ms.
-pub const SWITCHOVER_BEHIND_BYTES: u64 = 1024 * 1024;
+pub const SWITCHOVER_BEHIND_BYTES: u64 = 512 * 1024;
 
 /// Length of the first pause with which a switchover slows writes down: about as long as the switchover itself.
 pub const SWITCHOVER_BRAKE_MIN: Duration = Duration::from_millis(15);
@@ -152,6 +152,13 @@ pub const SWITCHOVER_BRAKE_MIN: Duration = Duration::from_millis(15);
 /// Longest such pause: well below the timeouts of clients, and longer than a replica needs for the writes between two
 /// pauses, even with values of a megabyte.
 pub const SWITCHOVER_BRAKE_MAX: Duration = Duration::from_millis(240);
+
+/// How long a switchover tries pauses of one length before it doubles them: several pauses, even with values of a megabyte.
+pub const SWITCHOVER_BRAKE_TRIAL: Duration = Duration::from_millis(500);
+
+/// How long a switchover looks for a moment in which no disk is busy. Servers write their append-only files to disk once
+/// a second, so each gets two turns.
+pub const SWITCHOVER_DISK_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Interval at which a switchover polls the servers. A switchover takes about 10 ms.
 pub const SWITCHOVER_POLL: Duration = Duration::from_millis(1);
@@ -364,7 +371,7 @@ pub const IMPORT_PATIENCE: Duration = Duration::from_secs(30);
 pub const IMPORT_RETRY: Duration = Duration::from_millis(200);
 
 /// Interval between two progress reports of an import.
-pub const IMPORT_TELL_PERIOD: Duration = Duration::from_secs(5);
+pub const IMPORT_REPORT_PERIOD: Duration = Duration::from_secs(5);
 
 /// Size at which a transaction of a restore is sent. Compressed values are many times larger in the server.
 pub const RESTORE_BATCH_BYTES: usize = 256 * 1024;

@@ -7,7 +7,7 @@ use redis::cmd;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::configuration::TLS_REPLICATION;
+use crate::configuration::{BUFFER_LIMIT, TLS_REPLICATION, buffer_limits};
 use crate::connection::{Connection, list_of, pairs_of, text_of};
 use crate::limits::{CLIENT_LIST_BYTES_MAX, COMMAND_TIMEOUT, SHUTDOWN_RETRY};
 use crate::server_info::RoleReply;
@@ -136,7 +136,8 @@ impl ServerClient {
             .ok_or_else(|| self.connection.misfit("ROLE", "not the role of a server"))
     }
 
-    /// Reads settings. Settings that this version does not have are missing in the result.
+    /// Reads settings. Settings that this version does not have are missing in the result. The limit for the output
+    /// buffers of each class of clients is a setting of its own.
     ///
     /// # Errors
     ///
@@ -149,7 +150,11 @@ impl ServerClient {
             .connection
             .ask("CONFIG GET", cmd("CONFIG").arg("GET").arg(names))
             .await?;
-        Ok(pairs_of(&value).into_iter().collect())
+        let mut settings: BTreeMap<String, String> = pairs_of(&value).into_iter().collect();
+        if let Some(classes) = settings.remove(BUFFER_LIMIT) {
+            settings.extend(buffer_limits(&classes));
+        }
+        Ok(settings)
     }
 
     /// Changes settings at run time: either all of them or none.
@@ -226,7 +231,7 @@ impl ServerClient {
             .map(drop)
     }
 
-    /// Starts the server's own planned failover to one of its replicas.
+    /// Starts the server's own planned failover to one of its replicas. `target` has the port that the replica announces.
     ///
     /// The command returns immediately. The server pauses writes, waits at most `within` until the target is in sync,
     /// and aborts the failover if that does not happen. [`ServerInfo::failover`] shows the progress.
@@ -239,12 +244,8 @@ impl ServerClient {
         target: &Endpoint,
         within: Duration,
     ) -> Result<(), ValkeyError> {
-        let info = self.replication().await?;
-        let mut replicas = info.replicas.iter();
-        let listed = replicas.find(|replica| replica.address == *target);
-        let port = target.for_peer(listed.is_some_and(|it| it.tls)).port();
         let mut failover = cmd("FAILOVER");
-        failover.arg("TO").arg(target.host()).arg(port);
+        failover.arg("TO").arg(target.host()).arg(target.port());
         failover.arg("TIMEOUT").arg(millis(within));
         self.connection.ask("FAILOVER", &failover).await.map(drop)
     }

@@ -147,8 +147,29 @@ pub struct Persistence {
     pub rdb_in_progress: bool,
     /// Time of the last snapshot in Unix seconds.
     pub rdb_last_save_at_s: u64,
+    /// Whether the server waits in the background for its disk to store the append-only file.
+    pub aof_fsync_pending: bool,
     /// Whether a rewrite of the append-only file is in progress.
     pub aof_rewrite_in_progress: bool,
+    /// Whether one begins as soon as the current snapshot is written.
+    pub aof_rewrite_scheduled: bool,
+    /// Whether the last one succeeded.
+    pub aof_last_rewrite_ok: bool,
+}
+
+impl Persistence {
+    /// Returns whether the append-only file is being rewritten, or about to be.
+    #[must_use]
+    pub const fn rewrites_log(&self) -> bool {
+        self.aof_rewrite_in_progress || self.aof_rewrite_scheduled
+    }
+
+    /// Returns whether writes reach no append-only file: it is off, or the server waits to try its first rewrite again.
+    /// After any other failed rewrite, the server schedules none and keeps the file that it has.
+    #[must_use]
+    pub const fn lacks_log(&self) -> bool {
+        !self.aof_enabled || self.aof_rewrite_scheduled && !self.aof_last_rewrite_ok
+    }
 }
 
 impl AttachedReplica {
@@ -284,7 +305,10 @@ impl ServerInfo {
                 rdb_last_save_ok: !is("rdb_last_bgsave_status", "err"),
                 rdb_in_progress: is("rdb_bgsave_in_progress", "1"),
                 rdb_last_save_at_s: number("rdb_last_save_time").unwrap_or(0),
+                aof_fsync_pending: number("aof_pending_bio_fsync").is_some_and(|jobs| jobs > 0),
                 aof_rewrite_in_progress: is("aof_rewrite_in_progress", "1"),
+                aof_rewrite_scheduled: is("aof_rewrite_scheduled", "1"),
+                aof_last_rewrite_ok: !is("aof_last_bgrewrite_status", "err"),
             },
             connections: Connections::read(&fields),
             used_memory_bytes: number("used_memory").unwrap_or(0),

@@ -43,7 +43,7 @@ pub trait Network {
         true
     }
 
-    /// Carries out a command, as words; the first is the command's name in capitals.
+    /// Runs a command, as words; the first is the command's name in capitals.
     fn ask(&self, to: &Endpoint, command: &[&[u8]]) -> Reply;
 
     /// Returns the reply to a command that was left [`Reply::Waiting`], once there is one.

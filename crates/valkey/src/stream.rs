@@ -4,14 +4,12 @@
 //! Without a limit, a process at that address could send an endless reply.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpSocket, TcpStream};
 
 use crate::limits::ANSWER_BYTES_MAX;
 
@@ -41,35 +39,6 @@ impl Allowance {
             Err(_) => Err(io::Error::other("the reply exceeds the limit")),
         }
     }
-}
-
-/// The address of this process's unit, if that is on the loopback interface.
-static SOURCE: OnceLock<IpAddr> = OnceLock::new();
-
-/// Sets the address of this process's unit.
-///
-/// Units that share a machine have loopback addresses. They connect from their own one, so that whoever is cut off from
-/// the others still reaches its own processes, and only those. Elsewhere, the system selects the address.
-pub fn connect_from(address: &str) {
-    if let Some(address) = address.parse().ok().filter(IpAddr::is_loopback) {
-        let _ = SOURCE.set(address);
-    }
-}
-
-/// Connects to a host, usually an address. This has no time limit of its own; the caller has to set one.
-pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let stream = match (SOURCE.get(), host.parse()) {
-        (Some(IpAddr::V4(source)), Ok(IpAddr::V4(to))) if to.is_loopback() => {
-            let socket = TcpSocket::new_v4()?;
-            socket.bind(SocketAddr::new(IpAddr::V4(*source), 0))?;
-            socket
-                .connect(SocketAddr::new(IpAddr::V4(to), port))
-                .await?
-        }
-        _ => TcpStream::connect((host, port)).await?,
-    };
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 /// A stream that fails when the other side sends more than its allowance.

@@ -28,7 +28,7 @@ pub struct DataPresence {
     pub append_only: bool,
     /// Size of the append-only file's parts in bytes.
     pub append_only_bytes: u64,
-    /// Whether the server has begun to write the append-only file anew, as after a full sync, and has not finished.
+    /// Whether the server has begun to write the append-only file again, as after a full sync, and has not finished.
     /// Until then, the file has only the data from before.
     pub log_is_outdated: bool,
 }

@@ -103,7 +103,7 @@ pub const WATCH_SILENCE_MAX: Duration = Duration::from_secs(60);
 pub const JOURNAL_LINES: u32 = 10;
 
 /// Most journal lines that one hook copies into Juju's log. The next hook continues after them.
-pub const JOURNAL_LINES_TOLD: u32 = 100;
+pub const JOURNAL_LINES_MAX: u32 = 100;
 
 /// How long a hook's permission to start a server is valid. It is used within moments.
 pub const START_PERMIT_LIMIT: Duration = Duration::from_secs(60);

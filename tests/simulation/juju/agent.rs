@@ -9,13 +9,13 @@ use testkit::models::Millis;
 use tokio::task::AbortHandle;
 
 use super::{
-    Attachment, Failed, Hook, Life, Member, UPDATE_STATUS,
+    Attachment, Failed, Hook, Life, RelatedUnit, UPDATE_STATUS,
     tools::{RELATION, Staged, apply},
 };
 use crate::{
     machine::{self, CHARM, STORAGE},
     oracles,
-    process::{Process, Role},
+    process::{Process, Purpose},
     script::Variant,
     world::{Ctx, World},
 };
@@ -94,7 +94,7 @@ async fn run(ctx: Ctx, unit: u8, running: Rc<RefCell<Option<Rc<Process>>>>) {
         });
         ctx.sleep(latency).await;
         let callers = ctx.with(|world| begin(world, unit, hook));
-        let process = Process::new(&ctx, unit, Role::Hook(hook));
+        let process = Process::new(&ctx, unit, Purpose::Hook(hook));
         running.replace(Some(process.clone()));
         let dispatched = valkey_operator::dispatch::dispatch(environment(unit, hook, &ctx));
         let run = process.clone().run(Box::pin(dispatched));
@@ -203,7 +203,7 @@ fn begin(world: &mut World, unit: u8, hook: Hook) -> Vec<tokio::sync::oneshot::S
     known.begun_with = versions;
     match (hook, announced) {
         (Hook::Joined(_), Some((other, (cached, seen)))) => {
-            let member = Member {
+            let member = RelatedUnit {
                 cached,
                 seen,
                 changed_due: true,

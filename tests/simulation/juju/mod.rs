@@ -76,7 +76,7 @@ pub enum Attachment {
 
 /// Another unit, as this unit's charm knows it.
 #[derive(Debug, Clone)]
-pub struct Member {
+pub struct RelatedUnit {
     /// Its databag as this unit's charm reads it.
     pub cached: Databag,
     /// Version of that databag.
@@ -144,7 +144,7 @@ pub struct Unit {
     /// Whether the charm has been notified that it is the leader.
     pub notified_leader: bool,
     /// Peers that the charm has been notified of.
-    pub members: BTreeMap<u8, Member>,
+    pub members: BTreeMap<u8, RelatedUnit>,
     /// Version of the application's databag that the charm has been notified of.
     pub app_seen: u64,
     /// Whether the machine has rebooted and `start` has not run since.

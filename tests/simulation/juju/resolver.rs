@@ -98,7 +98,7 @@ impl Juju {
     }
 
     /// Returns whether a peer's databag has changed since the last notification: by version, or by content in Juju 4.0.
-    fn changed(&self, other: u8, member: &super::Member) -> bool {
+    fn changed(&self, other: u8, member: &super::RelatedUnit) -> bool {
         let Some(unit) = self.units.get(&other) else {
             return false;
         };

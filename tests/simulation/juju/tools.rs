@@ -9,7 +9,7 @@ use super::{Secret, Shown};
 use crate::{
     juju::Life,
     machine::STORAGE,
-    process::{Process, Role},
+    process::{Process, Purpose},
     world::World,
 };
 
@@ -60,7 +60,7 @@ pub fn run(
     stdin: Option<&[u8]>,
 ) -> Result<Vec<u8>, String> {
     let me = process.unit;
-    if process.role == Role::Service {
+    if process.purpose == Purpose::Service {
         return Err("no hook runs".to_owned());
     }
     let Some(known) = world.juju.units.get(&me) else {
@@ -85,7 +85,7 @@ pub fn run(
         "relation-get" => {
             let of = unit(last).ok_or("no such unit")?;
             let known = world.juju.units.get(&of);
-            let bag = if process.role == Role::Spectator {
+            let bag = if process.purpose == Purpose::Spectator {
                 known.map(|known| known.bag.clone())
             } else {
                 world.juju.read(me, of)

@@ -40,7 +40,7 @@ pub struct Metadata {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Its role.
-    pub role: Role,
+    pub role: EndpointRole,
     /// The interface, which must be the same on both sides.
     pub interface: String,
     /// Largest number of relations; `None` for no limit.
@@ -54,7 +54,7 @@ pub struct Endpoint {
 /// Which end of a relation an endpoint is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Role {
+pub enum EndpointRole {
     /// Offers the interface.
     Provider,
     /// Uses the interface.
@@ -90,9 +90,9 @@ impl Metadata {
         check_format(map, manifest)?;
         let mut endpoints = BTreeMap::new();
         for (section, role) in [
-            ("provides", Role::Provider),
-            ("requires", Role::Requirer),
-            ("peers", Role::Peer),
+            ("provides", EndpointRole::Provider),
+            ("requires", EndpointRole::Requirer),
+            ("peers", EndpointRole::Peer),
         ] {
             for (endpoint, spec) in section_of(map, section)? {
                 let spec = Endpoint::parse(&name, endpoint, spec, role)?;
@@ -126,7 +126,7 @@ impl Metadata {
             .and_then(Value::as_bool)
             .unwrap_or(false);
         let contained = |endpoint: &Endpoint| {
-            endpoint.role == Role::Requirer && endpoint.scope == Scope::Container
+            endpoint.role == EndpointRole::Requirer && endpoint.scope == Scope::Container
         };
         if subordinate && !endpoints.values().any(contained) {
             return invalid(format!(
@@ -148,7 +148,12 @@ impl Metadata {
 }
 
 impl Endpoint {
-    fn parse(charm: &str, name: &str, spec: &Value, role: Role) -> Result<Self, CharmError> {
+    fn parse(
+        charm: &str,
+        name: &str,
+        spec: &Value,
+        role: EndpointRole,
+    ) -> Result<Self, CharmError> {
         if !is_endpoint(name) {
             return invalid(format!("metadata: invalid relation name {name:?}"));
         }
@@ -207,7 +212,7 @@ impl Endpoint {
                 ));
             }
             // A charm may require the interface `juju-info`, but not provide it.
-            if role != Role::Requirer && is_reserved(&endpoint.interface) {
+            if role != EndpointRole::Requirer && is_reserved(&endpoint.interface) {
                 let interface = &endpoint.interface;
                 return invalid(format!(
                     "charm {charm:?} relation {name:?} using a reserved interface: {interface:?}"

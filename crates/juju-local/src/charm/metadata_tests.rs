@@ -93,7 +93,7 @@ fn invalid_files_are_rejected_with_jujus_messages() {
 fn endpoints_are_read_in_both_forms() {
     let read = metadata("provides: {db: sql}\nrequires: {x: {interface: y, limit: 1, optional: true}}\npeers: {p: {interface: q}}").unwrap();
     let db = Endpoint {
-        role: Role::Provider,
+        role: EndpointRole::Provider,
         interface: "sql".into(),
         limit: None,
         optional: false,
@@ -104,7 +104,7 @@ fn endpoints_are_read_in_both_forms() {
         (read.endpoints["x"].limit, read.endpoints["x"].optional),
         (Some(1), true)
     );
-    assert_eq!(read.endpoints["p"].role, Role::Peer);
+    assert_eq!(read.endpoints["p"].role, EndpointRole::Peer);
 }
 
 #[test]

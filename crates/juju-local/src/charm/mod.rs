@@ -43,7 +43,7 @@ pub use actions::Actions;
 pub use config::Config;
 pub use files::{Deployed, copy_stored, remove_vanished, unpack};
 pub use manifest::Manifest;
-pub use metadata::{Endpoint, Metadata, Role, Scope};
+pub use metadata::{Endpoint, EndpointRole, Metadata, Scope};
 pub use sources::check_built;
 pub use storage::{StorageDirective, StorageKind};
 

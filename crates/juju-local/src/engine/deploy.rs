@@ -118,7 +118,7 @@ fn adopt(
         .metadata
         .endpoints
         .iter()
-        .filter(|(_, end)| end.role == charm::Role::Peer)
+        .filter(|(_, end)| end.role == charm::EndpointRole::Peer)
         .map(|(end, facts)| Endpoint {
             application: name.clone(),
             name: end.clone(),
@@ -421,7 +421,7 @@ pub fn refresh(
             .metadata
             .endpoints
             .iter()
-            .filter(|(_, end)| end.role == charm::Role::Peer)
+            .filter(|(_, end)| end.role == charm::EndpointRole::Peer)
             .filter(|(end, _)| {
                 !state.model.relations.values().any(|relation| {
                     relation.is_peer() && relation.own(name).is_some_and(|own| own.name == **end)

@@ -64,7 +64,7 @@ impl Driver {
     /// # Errors
     ///
     /// If the driver fails or takes too long.
-    pub fn tell(&self, verb: &str) -> Result<()> {
+    pub fn control(&self, verb: &str) -> Result<()> {
         self.call(verb, DRIVER_TIMEOUT).map(drop)
     }
 

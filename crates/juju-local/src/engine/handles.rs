@@ -37,14 +37,14 @@ pub fn handle(engine: &Arc<Engine>, handle: Handle) -> Result<Response, String> 
         }
         Handle::Freeze(unit) => on_machine(engine, &unit, |unit| {
             let entries = set_machine(engine, unit, Machine::Frozen)?;
-            tell(engine, unit, "freeze")?;
+            control(engine, unit, "freeze")?;
             processes::signal_all(&entries, Signal::STOP);
             Ok(())
         })?,
         Handle::Thaw(unit) => on_machine(engine, &unit, |unit| {
             let entries = unit_marks(engine, &engine.lock().model, unit);
             processes::signal_all(&entries, Signal::CONT);
-            tell(engine, unit, "thaw")?;
+            control(engine, unit, "thaw")?;
             set_machine(engine, unit, Machine::Up).map(drop)
         })?,
         Handle::Kill(unit) => on_machine(engine, &unit, |unit| kill(engine, unit))?,
@@ -218,7 +218,7 @@ fn set_machine(engine: &Engine, unit: &str, machine: Machine) -> Result<Marks, S
 /// Ends a unit's processes and agent at once.
 fn kill(engine: &Engine, unit: &str) -> Result<(), String> {
     let entries = set_machine(engine, unit, Machine::Down)?;
-    tell(engine, unit, "kill")?;
+    control(engine, unit, "kill")?;
     let left = processes::end_all(&entries, false);
     if left.is_empty() {
         Ok(())
@@ -228,9 +228,9 @@ fn kill(engine: &Engine, unit: &str) -> Result<(), String> {
 }
 
 /// Forwards a `handle` command to the unit's machine driver, if it has one.
-fn tell(engine: &Engine, unit: &str, verb: &str) -> Result<(), String> {
+fn control(engine: &Engine, unit: &str, verb: &str) -> Result<(), String> {
     let home = Home::of(engine, &engine.lock().model, unit);
-    home.map_or(Ok(()), |home| home.tell(verb))
+    home.map_or(Ok(()), |home| home.control(verb))
         .map_err(|error| format!("cannot {verb} {unit}: {error:#}"))
 }
 
@@ -303,7 +303,7 @@ fn cut(engine: &Engine, unit: &str, on: bool) -> Result<(), String> {
     match home {
         // They share their principal's address.
         None if is_subordinate => Ok(()),
-        Some(home) => home.tell(if on { "cut" } else { "heal" }),
+        Some(home) => home.control(if on { "cut" } else { "heal" }),
         None => addresses
             .into_iter()
             .try_for_each(|address| network::cut(address, on)),

@@ -61,9 +61,9 @@ impl Home {
     /// # Errors
     ///
     /// If that fails or takes too long.
-    pub fn tell(&self, verb: &str) -> Result<()> {
+    pub fn control(&self, verb: &str) -> Result<()> {
         let (pod, grace) = match self {
-            Self::Machine(driver) => return driver.tell(verb),
+            Self::Machine(driver) => return driver.control(verb),
             Self::Pod(pod, grace) => (pod, grace),
         };
         match verb {

@@ -344,7 +344,7 @@ fn destroy(engine: &Arc<Engine>) -> Result<()> {
     // A failure does not prevent the removal of the others.
     let failed: Vec<String> = homes
         .iter()
-        .filter_map(|home| home.tell(verb).err())
+        .filter_map(|home| home.control(verb).err())
         .map(|error| format!("{error:#}"))
         .collect();
     ensure!(failed.is_empty(), "{}", failed.join("; "));

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::api::{Request, Response};
-use crate::charm::{Endpoint, Role};
+use crate::charm::{Endpoint, EndpointRole};
 
 use super::find;
 use super::model::Model;
@@ -50,7 +50,7 @@ fn offer(
     let app = find::application(model, application)?;
     for wanted in &endpoints {
         let found = app.charm.metadata.endpoints.get(wanted);
-        if found.is_none_or(|found| found.role == Role::Peer) {
+        if found.is_none_or(|found| found.role == EndpointRole::Peer) {
             return Err(format!(
                 "application {application:?} has no {wanted:?} relation"
             ));

@@ -21,11 +21,11 @@ use super::status::application_word;
 
 /// The other models, as their engines last saved them.
 #[derive(Default)]
-pub struct OtherModels(BTreeMap<String, Seen>);
+pub struct OtherModels(BTreeMap<String, SavedModel>);
 
 /// A saved model.
 #[derive(Default)]
-struct Seen {
+struct SavedModel {
     /// Identity of the file that was read last.
     file: Option<(u64, i64, i64)>,
     /// The model, as far as it could be read.

@@ -139,6 +139,8 @@ pub fn end_all(marks: &Marks, gentle: bool) -> Vec<u32> {
             std::thread::sleep(POLL);
         }
     }
+    // As in a power failure, no process may react to the end of another one.
+    signal_all(marks, Signal::STOP);
     let deadline = Instant::now() + KILL_GRACE;
     loop {
         let left = marked(marks);

@@ -14,7 +14,7 @@ struct Candidate {
     application: String,
     name: String,
     interface: String,
-    role: charm::Role,
+    role: charm::EndpointRole,
     limit: Option<u64>,
 }
 
@@ -37,7 +37,8 @@ fn candidates(model: &Model, text: &str) -> Result<Vec<Candidate>, String> {
     let mut found: Vec<Candidate> = declared
         .iter()
         .filter(|(name, end)| {
-            end.role != charm::Role::Peer && endpoint.is_none_or(|wanted| wanted == name.as_str())
+            end.role != charm::EndpointRole::Peer
+                && endpoint.is_none_or(|wanted| wanted == name.as_str())
         })
         .map(|(name, end)| Candidate {
             application: application.to_owned(),
@@ -52,7 +53,7 @@ fn candidates(model: &Model, text: &str) -> Result<Vec<Candidate>, String> {
             application: application.to_owned(),
             name: "juju-info".to_owned(),
             interface: "juju-info".to_owned(),
-            role: charm::Role::Provider,
+            role: charm::EndpointRole::Provider,
             limit: None,
         });
     }
@@ -76,7 +77,7 @@ pub fn integrate(model: &mut Model, ends: &[String; 2]) -> Result<Response, Stri
         for right in &other {
             let fits = left.interface == right.interface && left.role != right.role;
             if fits && left.application != right.application {
-                let left_first = left.role == charm::Role::Provider;
+                let left_first = left.role == charm::EndpointRole::Provider;
                 pairs.push(if left_first {
                     (left, right)
                 } else {

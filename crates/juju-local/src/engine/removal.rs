@@ -229,7 +229,7 @@ fn clear_machine(engine: &Engine, name: &str, marks: &Marks, home: Option<&Home>
     if !left.is_empty() {
         super::log::note(&format!("cannot end processes of {name}: {left:?}"));
     }
-    if let Some(Err(error)) = home.map(|home| home.tell("down")) {
+    if let Some(Err(error)) = home.map(|home| home.control("down")) {
         super::log::note(&format!("cannot end the machine of {name}: {error:#}"));
     }
     for path in [engine.paths.agent(name), engine.paths.tools(name)] {

@@ -46,13 +46,13 @@ impl Unit {
     /// A unit that has settled with members `a/1`, `a/2` and `b/0`.
     fn settled() -> Self {
         let mut unit = Self::fresh();
-        unit.tell("+a/1 +a/2 +b/0");
+        unit.notify("+a/1 +a/2 +b/0");
         unit.run();
         unit
     }
 
     /// Changes the news for the unit, described by words.
-    fn tell(&mut self, words: &str) -> &mut Self {
+    fn notify(&mut self, words: &str) -> &mut Self {
         for word in words.split_whitespace() {
             let remote = &mut self.remote;
             let bag = |name: &str| usize::from(name.starts_with('b'));
@@ -239,7 +239,7 @@ fn a_new_unit_runs_its_hooks_in_order() {
         ("tick", "config-changed, start, update-status"),
     ] {
         let expected = format!("{DEPLOY}{expected}");
-        assert_eq!(Unit::fresh().tell(told).run(), expected, "{told}");
+        assert_eq!(Unit::fresh().notify(told).run(), expected, "{told}");
     }
 }
 
@@ -247,11 +247,11 @@ fn a_new_unit_runs_its_hooks_in_order() {
 fn a_pod_runs_start_before_its_storage_hooks() {
     let mut unit = Unit::fresh();
     let created = "install, peers-relation-created, db-relation-created, ";
-    let ran = unit.tell("pod leader").run();
+    let ran = unit.notify("pod leader").run();
     let rest = "leader-elected, config-changed, start, data-storage-attached data/0";
     assert_eq!(ran, format!("{created}{rest}"));
     // A Pebble hook may run in the gap after `install`, but never before it.
-    let ran = Unit::fresh().tell("pod ready").run();
+    let ran = Unit::fresh().notify("pod ready").run();
     let rest = "work-pebble-ready, config-changed, start, data-storage-attached data/0";
     assert_eq!(ran, format!("{created}{rest}"));
 }
@@ -266,12 +266,12 @@ fn a_unit_stops_with_its_pod_and_continues_in_the_next_one() {
         ("pod leaving ready", "work-pebble-ready, stop"),
     ] {
         let mut unit = Unit::settled();
-        assert_eq!(unit.tell(told).run(), expected, "{told}");
+        assert_eq!(unit.notify(told).run(), expected, "{told}");
     }
     let mut unit = Unit::settled();
-    unit.tell("pod leaving").run();
+    unit.notify("pod leaving").run();
     assert_eq!(
-        unit.tell("stays reboot !a/1").run(),
+        unit.notify("stays reboot !a/1").run(),
         "start, peers-relation-changed a/1"
     );
 }
@@ -279,19 +279,19 @@ fn a_unit_stops_with_its_pod_and_continues_in_the_next_one() {
 #[test]
 fn pebble_hooks_run_during_the_removal_but_not_after_stop() {
     let mut unit = Unit::settled();
-    let ran = unit.tell("pod dying ready").run();
+    let ran = unit.notify("pod dying ready").run();
     assert!(
         ran.starts_with("work-pebble-ready, data-storage-detaching data/0, "),
         "{ran}"
     );
     assert!(ran.ends_with("stop, remove, dead"), "{ran}");
-    unit.tell("ready");
+    unit.notify("ready");
     assert_eq!(unit.run(), "dead");
 }
 
 #[test]
 fn an_action_may_run_before_install_while_storage_hooks_are_pending() {
-    let ran = Unit::fresh().tell("action").run();
+    let ran = Unit::fresh().notify("action").run();
     assert!(
         ran.starts_with("data-storage-attached data/0, action, install, "),
         "{ran}"
@@ -345,7 +345,7 @@ fn several_changes_lead_to_as_few_hooks_as_possible() {
             "start, leader-elected, config-changed",
         ),
     ] {
-        assert_eq!(Unit::settled().tell(told).run(), expected, "{told}");
+        assert_eq!(Unit::settled().notify(told).run(), expected, "{told}");
     }
 }
 
@@ -380,7 +380,7 @@ fn a_dying_unit_detaches_storage_first_and_departs_from_peers_last() {
             format!("data-storage-detaching data/0, {DB}, {PEERS}, stop, remove, dead"),
         ),
     ] {
-        let got = Unit::settled().tell(told).run();
+        let got = Unit::settled().notify(told).run();
         let got = got.replace("drop data/9, data-storage-detaching data/0", "drop data/9");
         let got = got.replace("data-storage-detaching data/0, drop data/9", "drop data/9");
         assert_eq!(got, expected, "{told}");
@@ -390,22 +390,22 @@ fn a_dying_unit_detaches_storage_first_and_departs_from_peers_last() {
 #[test]
 fn relations_of_a_removed_application_may_break_before_its_units_know() {
     let mut unit = Unit::settled();
-    unit.tell("application-dying");
+    unit.notify("application-dying");
     assert_eq!(
         unit.run(),
         "db-relation-departed b/0 departing a/0, db-relation-broken, \
          peers-relation-departed a/1 departing a/0, peers-relation-departed a/2 departing a/0"
     );
     assert_eq!(
-        unit.tell("dying").run(),
+        unit.notify("dying").run(),
         "data-storage-detaching data/0, stop, remove, dead"
     );
 }
 
 #[test]
 fn a_unit_that_never_started_is_removed_without_hooks() {
-    assert_eq!(Unit::fresh().tell("dying").run(), "drop data/0, dead");
-    assert_eq!(Unit::fresh().tell("no-storage dying").run(), "dead");
+    assert_eq!(Unit::fresh().notify("dying").run(), "drop data/0, dead");
+    assert_eq!(Unit::fresh().notify("no-storage dying").run(), "dead");
 }
 
 #[test]
@@ -424,9 +424,9 @@ fn a_joined_unit_gets_its_changed_even_when_it_leaves_at_once() {
         ("config", "config-changed, peers-relation-changed a/3"),
     ] {
         let mut unit = Unit::settled();
-        unit.tell("+a/3");
+        unit.notify("+a/3");
         assert_eq!(unit.step().as_deref(), Some("peers-relation-joined a/3"));
-        assert_eq!(unit.tell(told).run(), expected, "{told}");
+        assert_eq!(unit.notify(told).run(), expected, "{told}");
     }
 }
 
@@ -461,7 +461,7 @@ fn a_failed_hook_blocks_all_but_actions_and_commands() {
         ),
     ] {
         assert_eq!(
-            Unit::settled().tell("!a/1 fail").tell(told).run(),
+            Unit::settled().notify("!a/1 fail").notify(told).run(),
             expected,
             "{told}"
         );
@@ -471,10 +471,10 @@ fn a_failed_hook_blocks_all_but_actions_and_commands() {
 #[test]
 fn a_failing_storage_detaching_stops_everything_behind_it() {
     let mut unit = Unit::settled();
-    unit.tell("dying fail");
+    unit.notify("dying fail");
     assert_eq!(unit.run(), "stuck");
     assert!(
-        unit.tell("skip")
+        unit.notify("skip")
             .run()
             .starts_with("skip data-storage-detaching data/0, db-")
     );
@@ -483,10 +483,10 @@ fn a_failing_storage_detaching_stops_everything_behind_it() {
 #[test]
 fn leader_elected_runs_once_and_a_lost_leadership_runs_no_hook() {
     let mut unit = Unit::settled();
-    assert_eq!(unit.tell("leader").run(), "leader-elected");
-    assert_eq!(unit.tell("leader").run(), "");
-    assert_eq!(unit.tell("deposed").run(), "");
-    assert_eq!(unit.tell("leader").run(), "leader-elected");
+    assert_eq!(unit.notify("leader").run(), "leader-elected");
+    assert_eq!(unit.notify("leader").run(), "");
+    assert_eq!(unit.notify("deposed").run(), "");
+    assert_eq!(unit.notify("leader").run(), "leader-elected");
 }
 
 #[test]
@@ -497,13 +497,13 @@ fn a_hook_that_ended_well_is_committed_and_not_run_again() {
         step: Step::Done,
         process: None,
     });
-    assert_eq!(unit.tell("config").run(), "commit config-changed");
+    assert_eq!(unit.notify("config").run(), "commit config-changed");
 }
 
 #[test]
 fn error_texts_name_hooks_as_juju_does() {
     let mut unit = Unit::settled();
-    unit.tell("detach fail");
+    unit.notify("detach fail");
     let names = |unit: &Unit| {
         let hook = unit.local.flight.as_ref().map(|flight| flight.hook.clone());
         hook.map(|hook| (hook.name(), hook.error_name()))
@@ -517,7 +517,7 @@ fn error_texts_name_hooks_as_juju_does() {
         )
     );
     let mut unit = Unit::settled();
-    unit.tell("!a/1 fail");
+    unit.notify("!a/1 fail");
     let full = "peers-relation-changed".to_owned();
     assert_eq!(names(&unit), (full.clone(), full));
 }
@@ -539,12 +539,12 @@ proptest! {
         let mut unit = Unit::fresh();
         let mut trace = Vec::new();
         for (word, steps) in words.iter().zip(steps.iter().chain(std::iter::repeat(&1))) {
-            unit.tell(word);
+            unit.notify(word);
             for _ in 0..*steps {
                 trace.extend(unit.step());
             }
         }
-        unit.tell("dying");
+        unit.notify("dying");
         let end = unit.run();
         prop_assert!(end.ends_with("dead"), "{end}");
         trace.extend(end.split(", ").map(ToOwned::to_owned));

@@ -319,9 +319,9 @@ fn endpoints<'a>(
     let report = |end: &charm::Endpoint| OfferedReport {
         interface: end.interface.clone(),
         role: match end.role {
-            charm::Role::Provider => "provider",
-            charm::Role::Requirer => "requirer",
-            charm::Role::Peer => "peer",
+            charm::EndpointRole::Provider => "provider",
+            charm::EndpointRole::Requirer => "requirer",
+            charm::EndpointRole::Peer => "peer",
         }
         .to_owned(),
     };

@@ -28,6 +28,7 @@ fn status_has_the_same_columns_as_in_juju() {
         "app/0",
         "open-port 6379; open-port 80-82/tcp; open-port 53/udp",
     );
+    local.settle();
     let text = local.ok(&["status", "--storage", "--relations"]);
     let headers: Vec<String> = text
         .split("\n\n")

@@ -33,7 +33,7 @@ impl HookTools {
             .collect();
         let mut args = vec!["--"];
         args.extend(pairs.iter().map(String::as_str));
-        self.tell("action-set", &args).await
+        self.call("action-set", &args).await
     }
 
     /// Marks the running action as failed.
@@ -44,7 +44,7 @@ impl HookTools {
     ///
     /// [`ToolError::Failed`] outside of an action.
     pub async fn action_fail(&self, message: &str) -> Result<(), ToolError> {
-        self.tell("action-fail", &["--", &self::message(message)])
+        self.call("action-fail", &["--", &self::message(message)])
             .await
     }
 
@@ -54,7 +54,7 @@ impl HookTools {
     ///
     /// [`ToolError::Failed`] outside of an action.
     pub async fn action_log(&self, message: &str) -> Result<(), ToolError> {
-        self.tell("action-log", &["--", &self::message(message)])
+        self.call("action-log", &["--", &self::message(message)])
             .await
     }
 }

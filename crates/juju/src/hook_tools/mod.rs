@@ -125,7 +125,7 @@ impl HookTools {
     }
 
     /// Runs a tool without using its output.
-    async fn tell(&self, tool: &'static str, args: &[&str]) -> Result<(), ToolError> {
+    async fn call(&self, tool: &'static str, args: &[&str]) -> Result<(), ToolError> {
         self.run(tool, args, None).await.map(drop)
     }
 

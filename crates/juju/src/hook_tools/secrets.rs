@@ -225,6 +225,19 @@ impl HookTools {
         })
     }
 
+    /// Returns the id of the secret that this unit owns under `label`, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// [`ToolError`] if the tool fails for another reason than a missing secret.
+    pub async fn secret_with_label(&self, label: &str) -> Result<Option<SecretId>, ToolError> {
+        match self.secret_info_get(SecretRef::Label(label)).await {
+            Ok(info) => Ok(info.id),
+            Err(error) if error.not_found() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Lists the secrets of this unit, and those of the application if this unit is the leader.
     ///
     /// # Errors
@@ -254,7 +267,7 @@ impl HookTools {
                 .into_iter()
                 .flatten(),
         );
-        self.tell("secret-grant", &args).await
+        self.call("secret-grant", &args).await
     }
 
     /// Revokes access to a secret.
@@ -272,7 +285,7 @@ impl HookTools {
                 ("--unit", name.as_str())
             }
         };
-        self.tell("secret-revoke", &[id.as_str(), flag, whom]).await
+        self.call("secret-revoke", &[id.as_str(), flag, whom]).await
     }
 
     /// Deletes a secret or one of its revisions. Takes effect when the hook succeeds.
@@ -294,7 +307,7 @@ impl HookTools {
                 .into_iter()
                 .flatten(),
         );
-        self.tell("secret-remove", &args).await
+        self.call("secret-remove", &args).await
     }
 
     async fn write_secret(

@@ -63,7 +63,7 @@ impl HookTools {
     ///
     /// [`ToolError`] if the tool fails.
     pub async fn state_delete(&self, key: &str) -> Result<(), ToolError> {
-        self.tell("state-delete", &["--", key]).await
+        self.call("state-delete", &["--", key]).await
     }
 
     /// Returns the path of a resource's file. Juju downloads the file first, if necessary.

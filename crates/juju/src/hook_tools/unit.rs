@@ -76,7 +76,7 @@ impl HookTools {
             return Ok(());
         }
         let args = [whose, "--", &wanted.status, &wanted.message];
-        self.tell("status-set", &args).await?;
+        self.call("status-set", &args).await?;
         self.remember(place, &wanted);
         Ok(())
     }
@@ -133,7 +133,7 @@ impl HookTools {
     /// [`ToolError`] if the tool fails.
     pub async fn juju_log(&self, level: LogLevel, message: &str) -> Result<(), ToolError> {
         let text = self::message(message);
-        self.tell("juju-log", &["--log-level", level.as_str(), "--", &text])
+        self.call("juju-log", &["--log-level", level.as_str(), "--", &text])
             .await
     }
 
@@ -143,7 +143,7 @@ impl HookTools {
     ///
     /// [`ToolError`] if the tool fails.
     pub async fn application_version_set(&self, version: &str) -> Result<(), ToolError> {
-        self.tell("application-version-set", &["--", version]).await
+        self.call("application-version-set", &["--", version]).await
     }
 
     /// Returns the addresses of a binding, or of one of its relations if `relation` is given.
@@ -169,7 +169,7 @@ impl HookTools {
     ///
     /// [`ToolError::Failed`] if another unit on the machine uses the ports, or for a range of ports on Kubernetes.
     pub async fn open_port(&self, ports: PortRange) -> Result<(), ToolError> {
-        self.tell("open-port", &[&ports.to_string()]).await
+        self.call("open-port", &[&ports.to_string()]).await
     }
 
     /// Closes ports in the cloud's firewall. Takes effect when the hook succeeds.
@@ -178,7 +178,7 @@ impl HookTools {
     ///
     /// [`ToolError`] if the tool fails.
     pub async fn close_port(&self, ports: PortRange) -> Result<(), ToolError> {
-        self.tell("close-port", &[&ports.to_string()]).await
+        self.call("close-port", &[&ports.to_string()]).await
     }
 
     /// Lists the ports that this unit has opened.
@@ -215,7 +215,7 @@ impl HookTools {
     ///
     /// [`ToolError::Failed`] in an action.
     pub async fn juju_reboot(&self, now: bool) -> Result<(), ToolError> {
-        self.tell("juju-reboot", if now { &["--now"] } else { &[] })
+        self.call("juju-reboot", if now { &["--now"] } else { &[] })
             .await
     }
 }

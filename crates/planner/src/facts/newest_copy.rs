@@ -30,6 +30,7 @@ impl DataCopy {
         let same_storage = self.storage.is_some() && self.storage == unit.storage;
         // After a clean shutdown there are no further writes: a replica at the same offset has everything.
         let all_of_it = self.position.clean
+            && position.outdated.is_none()
             && position.history == self.position.history
             && position.offset >= self.position.offset;
         same_storage || all_of_it || compare(Some(position), Some(&self.position)).is_ge()
@@ -76,6 +77,7 @@ impl Observation {
                 epoch: self.epoch(),
                 primary: true,
                 clean: false,
+                outdated: None,
                 recorded_at: self.now,
             },
         };

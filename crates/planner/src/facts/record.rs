@@ -36,6 +36,7 @@ pub fn watched(
         epoch,
         primary: server.primary,
         clean: false,
+        outdated: None,
         recorded_at: now,
     })
 }
@@ -70,6 +71,29 @@ impl Identity {
         if self.position.as_ref().is_none_or(later) {
             self.position = Some(recorded);
         }
+    }
+
+    /// Records that the server ended while it wrote its log again, unless a clean shutdown has saved the data. `logged`
+    /// is the last position at which the log was complete; without one, the files may hold nothing.
+    pub fn fall_back_to(&mut self, logged: Option<Position>) {
+        let unsaved = self.position.as_mut().filter(|position| !position.clean);
+        if let Some(position) = unsaved.filter(|position| position.outdated.is_none()) {
+            let nothing = || Position {
+                offset: 0,
+                epoch: 0,
+                primary: false,
+                recorded_at: 0,
+                ..position.clone()
+            };
+            position.outdated = Some(Box::new(logged.unwrap_or_else(nothing)));
+        }
+    }
+}
+
+impl Position {
+    /// Returns the position that a server has after it has loaded its files.
+    pub(crate) fn of_files(&self) -> &Self {
+        self.outdated.as_deref().unwrap_or(self)
     }
 }
 
@@ -109,6 +133,7 @@ impl Observation {
             epoch,
             primary: server.role == Role::Primary,
             clean,
+            outdated: None,
             recorded_at: now,
         })
     }

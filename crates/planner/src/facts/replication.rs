@@ -189,11 +189,11 @@ impl Observation {
     }
 }
 
-/// Compares the recorded positions of two units. The higher epoch wins, then the primary of that epoch. Then the higher
+/// Compares what the files of two units hold. The higher epoch wins, then the primary of that epoch. Then the higher
 /// offset wins if both have the same history, or else the later record.
 #[must_use]
 pub fn compare(one: Option<&Position>, other: Option<&Position>) -> Ordering {
-    match (one, other) {
+    match (one.map(Position::of_files), other.map(Position::of_files)) {
         (None, None) => Ordering::Equal,
         (None, Some(_)) => Ordering::Less,
         (Some(_), None) => Ordering::Greater,

@@ -301,7 +301,7 @@ fn without_primary(seen: &Observation, server: &Server) -> Option<Plan> {
     if !matches!(seen.consensus(), Consensus::NoMajority { .. }) {
         return Some(match Succession::of(seen) {
             promoted @ Succession::Promote { .. } if failover_overdue(seen) => {
-                member::carry_out(seen, promoted)
+                member::plan_succession(seen, promoted)
             }
             _ => Plan::Poll(Reason::FailingOver),
         });

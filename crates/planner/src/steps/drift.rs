@@ -106,6 +106,7 @@ fn record_differs(seen: &Observation, server: &Server) -> bool {
                 || position.primary != (server.role == Role::Primary)
                 || position.epoch != seen.epoch()
                 || position.clean
+                || position.outdated.is_some()
         })
 }
 

@@ -32,12 +32,12 @@ pub(super) fn take_role(seen: &Observation, server: &Server) -> Option<Plan> {
             await_copy(seen, server).or(Some(Plan::Poll(reason)))
         }
         Succession::Await(reason) => Some(meanwhile(seen, server, reason)),
-        decided => Some(carry_out(seen, decided)),
+        decided => Some(plan_succession(seen, decided)),
     }
 }
 
 /// Plans what [`Succession`] asks of this unit: to promote, confirm or start a primary.
-pub(super) fn carry_out(seen: &Observation, succession: Succession) -> Plan {
+pub(super) fn plan_succession(seen: &Observation, succession: Succession) -> Plan {
     match succession {
         Succession::Promote { to, why } => Plan::act(vec![Step::Promote { to }], why),
         Succession::Confirm { primary, why } => {

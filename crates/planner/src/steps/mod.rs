@@ -20,7 +20,7 @@ use crate::locks;
 
 /// Plans the next steps that bring this unit closer to what it should be.
 pub(crate) fn plan(seen: &Observation) -> Plan {
-    // Publish what a stopped server has before deciding anything based on it.
+    // Publish what the files hold before deciding anything based on it.
     if seen.intent == Intent::Reconcile && is_unpublished(seen) {
         let why = "publish the data position for the other units";
         return Plan::act(vec![Step::RecordPosition], why);
@@ -34,11 +34,19 @@ pub(crate) fn plan(seen: &Observation) -> Plan {
     }
 }
 
-/// Returns whether the position next to the data of a stopped server belongs to this deployment and is not published
-/// yet.
+/// Returns whether other units rank this one by the position next to its data, and do not know it yet.
+///
+/// They do so for a stopped server, and for a replica that has not synced since its start, which may have been without a
+/// hook.
 fn is_unpublished(seen: &Observation) -> bool {
     let mine = seen.mine();
-    seen.local.server == Process::Stopped
+    let is_ranked_by_record = match seen.server(&seen.me) {
+        Some(server) => {
+            server.priority == 0 && matches!(server.role, Role::Replica { link_up: false, .. })
+        }
+        None => seen.local.server == Process::Stopped,
+    };
+    is_ranked_by_record
         && mine.data.state != UnitState::Left
         && seen.local.identity.as_ref().is_some_and(|identity| {
             seen.app.deployment_id.as_ref() == Some(&identity.deployment_id)
@@ -60,8 +68,7 @@ fn blocked(seen: &Observation, reason: Reason) -> Plan {
         .as_ref()
         .is_some_and(|bootstrap| !bootstrap.done && bootstrap.unit == seen.me);
     if bootstraps && seen.mine().data.lock.number == 0 {
-        let steps = vec![Step::ReleaseLock];
-        return Plan::ActAndWait { steps, reason };
+        return locks::decline(reason);
     }
     locks::wait_without_locks(seen, reason)
 }

@@ -53,7 +53,7 @@ pub(crate) fn plan(seen: &Observation) -> Plan {
             Plan::act(claim.into_iter().chain([as_primary(seen)]).collect(), why)
         }
         Succession::Undecided(reason) if !member => await_primary(seen, reason),
-        decided => member::carry_out(seen, decided),
+        decided => member::plan_succession(seen, decided),
     }
 }
 

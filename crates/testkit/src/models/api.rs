@@ -42,7 +42,7 @@ pub struct Timings {
     pub backlog_bytes: u64,
     /// Bytes that one write adds to the stream.
     pub write_bytes: u64,
-    /// Bytes that every data set has beside its writes: more make loads and synchronisations longer.
+    /// Bytes that every data set has in addition to its writes: more make loads and synchronisations longer.
     pub base_bytes: u64,
     /// Bytes that a full synchronisation moves, or a start loads, in a millisecond.
     pub load_bytes_per_ms: u64,
@@ -99,7 +99,7 @@ pub enum Failure {
     /// No packet comes back: costs the time limit for connecting.
     Unreachable,
     /// Connected, but no answer (frozen): costs the time limit for commands. The command is still
-    /// carried out when the process wakes, if it is a write.
+    /// executed when the process wakes, if it is a write.
     Silent,
     /// It loads its data set.
     Loading,
@@ -444,6 +444,6 @@ pub struct Acknowledged {
     pub client: u32,
     /// By which server, as [`super::Cluster::host_name`] numbers them.
     pub by: usize,
-    /// Whether it was carried out after its process had been frozen; its client may have given up.
+    /// Whether it was executed after its process had been frozen; its client may have given up.
     pub late: bool,
 }

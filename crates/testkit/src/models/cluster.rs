@@ -62,12 +62,12 @@ impl Machine {
 pub struct DiskContent {
     /// The append-only file.
     pub(super) log: Option<Data>,
-    /// Whether the server ended before it had written that file anew.
+    /// Whether the server ended before it had written that file again.
     pub(super) log_is_outdated: bool,
     /// The snapshot, with the branch before and the first offset that is not part of it.
     pub(super) snapshot: Option<(Data, Option<(Branch, u64)>)>,
     pub(super) sentinel: Option<SentinelFile>,
-    /// Copies that were kept aside, oldest first.
+    /// Preserved data sets, oldest first.
     pub(super) kept: Vec<Data>,
     /// When the snapshot was written.
     pub(super) saved_at: Millis,
@@ -410,7 +410,7 @@ impl Cluster {
         }
     }
 
-    /// Returns whether the server last ended before it had written its append-only file anew.
+    /// Returns whether the server last ended before it had written its append-only file again.
     pub fn log_is_outdated(&self, name: &str) -> bool {
         self.hosts[self.host(name)].disk.log_is_outdated
     }

@@ -1,7 +1,7 @@
 //! Pure models of Valkey's replication, of Sentinel and of the network between them.
 //!
 //! Deterministic: time is virtual, all randomness comes from one seed. What they do is held against
-//! real servers by the test target `truth`. Inside, hosts and addresses are numbers; text is for the
+//! real servers by the test target `conformance`. Inside, hosts and addresses are numbers; text is for the
 //! border only. Nothing happens in a step of fixed length: everybody says when something may happen
 //! by itself next, so that quiet times cost nothing.
 

@@ -11,7 +11,7 @@ use super::data::hex;
 use super::sentinel::State;
 use super::server::{Host, Link};
 
-/// What a watcher sees of the processes beside it.
+/// What a watcher sees of the processes next to it.
 #[derive(Debug)]
 pub struct WatchedFacts<'a> {
     /// Replication id.
@@ -132,7 +132,7 @@ impl Cluster {
     /// # Errors
     ///
     /// [`Failure`], from which the caller knows what the look cost.
-    pub fn look_at_server(&mut self, from: &str, at: &str) -> Result<Server, Failure> {
+    pub fn observe_server(&mut self, from: &str, at: &str) -> Result<Server, Failure> {
         self.took = 1;
         let host = self.server_for(from, at, &ServerCommand::Info)?;
         let facts = self.server_facts(host);
@@ -224,8 +224,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As [`Self::look_at_server`].
-    pub fn look_at_sentinel(&mut self, from: &str, at: &str) -> Result<Sentinel, Failure> {
+    /// As [`Self::observe_server`].
+    pub fn observe_sentinel(&mut self, from: &str, at: &str) -> Result<Sentinel, Failure> {
         self.took = 1;
         let host = self.sentinel_for(from, at)?;
         let facts = self.sentinel_facts(host);

@@ -254,7 +254,7 @@ impl Cluster {
         Reply::Waiting(number)
     }
 
-    /// Carries out a command that waited for a server.
+    /// Runs a command that waited for a server.
     pub(super) fn try_on_server(&mut self, host: Host, mut open: Open) {
         let words: Vec<&[u8]> = open.words.iter().map(Vec::as_slice).collect();
         let outcome = if words[0] == b"AUTH" {
@@ -269,7 +269,7 @@ impl Cluster {
         }
     }
 
-    /// Carries out a command that waited for a frozen Sentinel.
+    /// Runs a command that waited for a frozen Sentinel.
     pub(super) fn try_on_sentinel(&mut self, host: Host, open: &Open) {
         let words: Vec<&[u8]> = open.words.iter().map(Vec::as_slice).collect();
         let outcome = if words[0] == b"AUTH" {

@@ -57,6 +57,8 @@ pub struct Server {
     pub attached: Vec<Attached>,
     /// Until when writes are held back by `CLIENT PAUSE`.
     pub paused_until: Millis,
+    /// Until when its disk is busy with the append-only file.
+    pub fsync_until: Millis,
     /// A planned failover under way.
     pub failover: Option<Failover>,
     /// When the replicas that count were counted last, apart from the timer.
@@ -233,6 +235,7 @@ impl Server {
             version: VERSION,
             attached: Vec::new(),
             paused_until: 0,
+            fsync_until: 0,
             failover: None,
             counted_at: 0,
             old_count: None,

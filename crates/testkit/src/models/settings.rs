@@ -3,9 +3,10 @@
 /// Settings that the charm asks for or changes, with what Valkey 8.0.1 has by default.
 ///
 /// Those that the models live by are kept where they matter: see [`super::server::Server`].
-const DEFAULTS: [(&str, &str); 17] = [
+const DEFAULTS: [(&str, &str); 18] = [
     ("aof-timestamp-enabled", "no"),
     ("busy-reply-threshold", "5000"),
+    ("client-output-buffer-limit", "slave 268435456 67108864 60"),
     ("databases", "16"),
     ("io-threads", "1"),
     ("loglevel", "notice"),

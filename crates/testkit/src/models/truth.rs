@@ -84,14 +84,14 @@ impl Cluster {
         on_disk(disk).any(|data| self.histories.contains(data, write))
     }
 
-    /// Returns whether one of the copies kept aside on `name` has a write.
+    /// Returns whether one of the preserved data sets on `name` has a write.
     pub fn kept_contains(&self, name: &str, write: WriteId) -> bool {
         let kept = &self.hosts[self.host(name)].disk.kept;
         kept.iter()
             .any(|data| self.histories.contains(*data, write))
     }
 
-    /// Returns whether `name` would acknowledge a write of a client beside it right now.
+    /// Returns whether `name` would acknowledge a write of a client next to it right now.
     pub fn takes_writes(&self, name: &str) -> bool {
         let host = self.host(name);
         let server = &self.hosts[host].server;

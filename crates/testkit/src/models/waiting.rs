@@ -6,7 +6,7 @@ use super::api::Millis;
 use super::cluster::Cluster;
 use super::server::{Host, Queued};
 
-/// Longest pause between two looks at whether a command can be carried out by now.
+/// Longest pause between two looks at whether a command can be executed by now.
 const POLL: Millis = 100;
 
 /// A command that somebody waits for.
@@ -45,7 +45,7 @@ impl Cluster {
         self.hosts[host].server.open.push(open);
     }
 
-    /// Carries out the commands that waited, as far as that is possible now.
+    /// Runs the commands that waited, as far as that is possible now.
     pub(super) fn try_open(&mut self, host: Host) {
         for open in std::mem::take(&mut self.hosts[host].server.open) {
             self.try_on_server(host, open);

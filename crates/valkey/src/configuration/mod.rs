@@ -29,6 +29,7 @@ pub use server::{
     AFTER_SYNC, PeerTls, SERVE_STALE, ServerSettings, StartFrom, TLS_REPLICATION,
     replica_buffer_bytes, tls_settings, without_tls,
 };
+pub(crate) use server::{BUFFER_LIMIT, buffer_limits};
 pub(crate) use users::without_default;
 pub use users::{
     DEFAULT_USER, added_users, for_replay, hashes_in, sentinel_users, server_users, user_in,

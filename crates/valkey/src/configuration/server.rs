@@ -18,6 +18,9 @@ pub const TLS_REPLICATION: &str = "tls-replication";
 /// The setting with which a replica answers clients while it is not in sync. It is off only with [`StartFrom::Nothing`].
 pub const SERVE_STALE: &str = "replica-serve-stale-data";
 
+/// The setting with the limits for each class of clients. The charm sets only that for replicas.
+pub(crate) const BUFFER_LIMIT: &str = "client-output-buffer-limit";
+
 /// The settings of [`ServerSettings::run_time`] that may be off at a start, until the server has the current data.
 pub const AFTER_SYNC: [&str; 2] = ["appendonly", SERVE_STALE];
 
@@ -118,6 +121,17 @@ pub fn replica_buffer_bytes(backlog_bytes: u64) -> u64 {
     backlog_bytes
         .saturating_mul(4)
         .max(REPLICA_BUFFER_MIN_BYTES)
+}
+
+/// Splits what a server reports for [`BUFFER_LIMIT`] into one setting for each class of clients. That for replicas keeps
+/// the name.
+pub(crate) fn buffer_limits(classes: &str) -> Vec<(String, String)> {
+    let words: Vec<&str> = classes.split(' ').collect();
+    let setting = |class: &[&str]| match (class[0], class[1..].join(" ")) {
+        ("slave" | "replica", limit) => (BUFFER_LIMIT.to_owned(), format!("replica {limit}")),
+        (other, limit) => (format!("{BUFFER_LIMIT} {other}"), limit),
+    };
+    words.chunks_exact(4).map(setting).collect()
 }
 
 /// Adds the settings for TLS to a configuration file.
@@ -253,17 +267,6 @@ impl ServerSettings {
         lines.add("repl-ping-replica-period", REPL_PING_PERIOD.as_secs());
         lines.add("repl-timeout", REPL_TIMEOUT.as_secs());
         lines.add("repl-disable-tcp-nodelay", "no");
-        let hard = replica_buffer_bytes(self.backlog_bytes());
-        // A large buffer for the writes during a first synchronisation. If it overflows, the synchronisation starts
-        // again.
-        lines.add(
-            "client-output-buffer-limit",
-            format_args!(
-                "replica {hard} {} {}",
-                hard / 2,
-                REPLICA_BUFFER_SOFT_FOR.as_secs()
-            ),
-        );
     }
 
     fn add_persistence(&self, lines: &mut Lines) {
@@ -294,6 +297,7 @@ impl ServerSettings {
             Persistence::Rdb => "900 1 300 100 60 10000",
             Persistence::None => "",
         };
+        let buffer = replica_buffer_bytes(self.backlog_bytes());
         vec![
             ("appendonly", if aof { "yes" } else { "no" }.to_owned()),
             ("save", save.to_owned()),
@@ -317,6 +321,15 @@ impl ServerSettings {
             ),
             ("maxmemory-clients", self.clients_memory_bytes().to_string()),
             ("repl-backlog-size", self.backlog_bytes().to_string()),
+            // A large buffer for the writes during a full sync. If it overflows, the sync starts again.
+            (
+                BUFFER_LIMIT,
+                format!(
+                    "replica {buffer} {} {}",
+                    buffer / 2,
+                    REPLICA_BUFFER_SOFT_FOR.as_secs()
+                ),
+            ),
             ("loglevel", options.log_level.to_string()),
             (
                 "busy-reply-threshold",
@@ -403,7 +416,8 @@ impl ServerSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::configuration::MemoryLimit;
+    use crate::configuration::{EvictionPolicy, LogLevel, MemoryLimit};
+    use std::time::Duration;
 
     fn settings() -> ServerSettings {
         ServerSettings {
@@ -528,6 +542,39 @@ mod tests {
                 settings.backlog_bytes(),
                 expected,
                 "{limit:?} {total:?} {chosen:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_line_that_an_option_changes_is_applied_at_run_time_or_by_a_restart() {
+        let mut other = settings();
+        // Without `..`, so that a new option has to appear here.
+        other.options = Options {
+            max_memory: MemoryLimit::Bytes(4 << 30),
+            eviction: EvictionPolicy::AllKeysLru,
+            persistence: Persistence::Rdb,
+            detection: Duration::from_secs(30),
+            machine_detection: Duration::from_secs(30),
+            max_clients: 7,
+            io_threads: 4,
+            databases: 3,
+            backlog_bytes: Some(1 << 30),
+            log_level: LogLevel::Debug,
+            health_port: Some(1),
+            metrics_port: Some(2),
+            tls: true,
+            access_without_password: true,
+            peer_tls: true,
+        };
+        let applied = [other.run_time(), other.start_only().into()].concat();
+        let before = settings().render().unwrap();
+        for changed in other.render().unwrap().lines() {
+            let (name, _) = changed.split_once(' ').unwrap();
+            let is_same = before.lines().any(|line| line == changed);
+            assert!(
+                is_same || applied.iter().any(|(known, _)| *known == name),
+                "list {name} in `run_time` or in `start_only`"
             );
         }
     }

@@ -6,19 +6,18 @@
 
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use crate::limits::{COMMAND_TIMEOUT, CONNECT_TIMEOUT};
-use crate::stream::connect;
-use crate::{Credentials, Endpoint, InternalUser, names};
+use crate::connection::{Login, connected};
+use crate::stream::Bounded;
+use crate::{Credentials, Endpoint, InternalUser};
 
 const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
 /// A connection to a replica, for nothing but this; it does without if it cannot be made.
 pub(super) struct AckRequester {
-    stream: Option<TcpStream>,
+    stream: Option<Bounded>,
     /// The replica, in a simulation.
     #[cfg(feature = "simulation")]
     simulated: Option<Endpoint>,
@@ -34,21 +33,14 @@ impl AckRequester {
                 simulated: Some(replica.clone()),
             };
         }
-        let stream = timeout(
-            CONNECT_TIMEOUT + COMMAND_TIMEOUT,
-            open(replica, credentials),
-        )
-        .await;
-        let stream = match stream {
-            Ok(Ok(stream)) => Some(stream),
-            Ok(Err(err)) => {
-                tracing::warn!(server = %replica, error = %err, "Cannot request acknowledgements; the replica sends them once a second");
-                None
-            }
-            Err(_) => None,
-        };
+        let user = InternalUser::CharmedOperator;
+        let login = Login::of(user.name(), credentials.password(user));
+        let stream = Box::pin(connected(replica, &login, |stream| async { Ok(stream) })).await;
+        if let Err(err) = &stream {
+            tracing::warn!(server = %replica, error = %err, "Cannot request acknowledgements; the replica sends them once a second");
+        }
         Self {
-            stream,
+            stream: stream.ok(),
             #[cfg(feature = "simulation")]
             simulated: None,
         }
@@ -69,31 +61,13 @@ impl AckRequester {
         let Some(stream) = &mut self.stream else {
             return;
         };
-        let sent = timeout(Duration::from_millis(100), stream.write_all(GETACK)).await;
+        let write = async {
+            stream.write_all(GETACK).await?;
+            stream.flush().await
+        };
+        let sent = timeout(Duration::from_millis(100), write).await;
         if !matches!(sent, Ok(Ok(()))) {
             self.stream = None;
         }
-    }
-}
-
-async fn open(replica: &Endpoint, credentials: &Credentials) -> std::io::Result<TcpStream> {
-    let hosts = names::resolve(replica.host())
-        .await
-        .map_err(std::io::Error::other)?;
-    let host = hosts
-        .first()
-        .ok_or_else(|| std::io::Error::other("its name has no address"))?;
-    let mut stream = connect(host, replica.port()).await?;
-    let user = InternalUser::CharmedOperator;
-    let words = ["AUTH", user.name(), credentials.password(user).expose()];
-    let words = words.map(|word| format!("${}\r\n{word}\r\n", word.len()));
-    let auth = format!("*{}\r\n{}", words.len(), words.concat());
-    stream.write_all(auth.as_bytes()).await?;
-    let mut answer = [0_u8; 5];
-    stream.read_exact(&mut answer).await?;
-    if &answer == b"+OK\r\n" {
-        Ok(stream)
-    } else {
-        Err(std::io::Error::other("user or password is not accepted"))
     }
 }

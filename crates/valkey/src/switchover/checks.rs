@@ -12,16 +12,18 @@ use crate::limits::{
     SWITCHOVER_SYNC_LIMIT,
 };
 use crate::server_info::FailoverState;
-use crate::{Role, ServerClient, ServerInfo};
+use crate::{Endpoint, Role, ServerClient, ServerInfo};
 
 /// Checks that both servers are ready for the switchover, and lets the target catch up. Changes nothing that lasts.
+///
+/// Returns the target with the port by which the primary knows it.
 pub(super) async fn check_servers(
     plan: &SwitchoverPlan,
     from: &ServerClient,
     to: &ServerClient,
     acks: &mut AckRequester,
     brake: &mut Brake<'_>,
-) -> Result<(), SwitchoverError> {
+) -> Result<Endpoint, SwitchoverError> {
     let (old, new) = tokio::join!(from.info(), to.info());
     let old = old.map_err(valkey("asking the primary"))?;
     let new = new.map_err(valkey("asking the target"))?;
@@ -59,7 +61,7 @@ async fn wait_until_target_is_in_sync(
     from: &ServerClient,
     acks: &mut AckRequester,
     offset: u64,
-) -> Result<(), SwitchoverError> {
+) -> Result<Endpoint, SwitchoverError> {
     let start = Instant::now();
     let (mut acknowledged, mut since) = (0, start);
     loop {
@@ -83,7 +85,9 @@ async fn wait_until_target_is_in_sync(
                 let reason = format!("the primary reports it as {}", replica.state);
                 return Err(unsuitable(&plan.to, &reason));
             }
-            Some(replica) if replica.is_streaming() && replica.offset >= offset => return Ok(()),
+            Some(replica) if replica.is_streaming() && replica.offset >= offset => {
+                return Ok(plan.to.for_peer(replica.tls));
+            }
             Some(replica) => {
                 if replica.offset > acknowledged {
                     (acknowledged, since) = (replica.offset, Instant::now());

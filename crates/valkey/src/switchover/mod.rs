@@ -4,7 +4,7 @@
 //!
 //! 1. Check the servers and Sentinels, and slow writes down if the target is far behind.
 //! 2. Win the votes of a majority of the Sentinels, so that none of them starts a failover at the same time.
-//! 3. Run `FAILOVER` on the primary. It pauses writes until the target is in sync.
+//! 3. Pause writes until the target is in sync and no disk is busy, and run `FAILOVER` on the primary.
 //! 4. Publish the new primary to every Sentinel, with the epoch that was won.
 //! 5. Reconfigure the other replicas to follow the new primary.
 //! 6. Verify the result.
@@ -35,7 +35,7 @@ use crate::{Credentials, Endpoint, InternalUser, Role, ServerClient, ValkeyError
 use acknowledgement::AckRequester;
 use brake::Brake;
 use checks::{check_best_replica, check_servers, history_start, verify};
-use promotion::{promote, promote_orphan};
+use promotion::{promote, promote_orphan, resume_clients};
 use sentinels::Sentinels;
 
 /// Makes `plan.to` the primary instead of `plan.from`.
@@ -62,7 +62,7 @@ pub async fn switch_over(
     let from = from.map_err(valkey("connecting to the primary"))?;
     let to = to.map_err(valkey("connecting to the target"))?;
     let mut brake = Brake::new(&from, &to);
-    check_servers(plan, &from, &to, &mut acks, &mut brake).await?;
+    let listed = check_servers(plan, &from, &to, &mut acks, &mut brake).await?;
     sentinels.check_agreement(&[&plan.from])?;
     let mut phases = Phases {
         check_ms: ms(start.elapsed()),
@@ -72,12 +72,21 @@ pub async fn switch_over(
     let mut tally = brake
         .during(win_votes(plan, &sentinels, &mut phases))
         .await?;
-    brake.catch_up(plan.pause_limit).await;
+    let held = brake.hold(&others, plan.pause_limit).await;
 
-    let promoted = promote(plan, &from, &to, &mut acks).await?;
-    phases.pause_ms = ms(promoted.pause);
+    // Nothing may come between: clients are waiting.
+    let promoted = promote(plan, &listed, &from, &to, &mut acks).await?;
+    phases.pause_ms = ms(held + promoted.pause);
 
-    let not_following = announce(plan, &sentinels, &others, &mut tally, &mut phases).await;
+    let resume = async {
+        if promoted.demoted {
+            resume_clients(&from).await;
+        }
+    };
+    let (not_following, ()) = tokio::join!(
+        announce(plan, &sentinels, &others, &mut tally, &mut phases),
+        resume,
+    );
 
     let verifying = Instant::now();
     let verified = verify(plan, &from, &to, &promoted).await;

@@ -9,7 +9,7 @@ use super::acknowledgement::AckRequester;
 use super::{SwitchoverError, SwitchoverPath, SwitchoverPlan, valkey};
 use crate::limits::{COMMAND_TIMEOUT, SWITCHOVER_OBSERVE_LIMIT, SWITCHOVER_POLL};
 use crate::server_info::FailoverState;
-use crate::{Role, ServerClient, ServerInfo, ValkeyError};
+use crate::{Endpoint, Role, ServerClient, ServerInfo, ValkeyError};
 
 /// Result of a promotion.
 pub(super) struct Promoted {
@@ -18,6 +18,8 @@ pub(super) struct Promoted {
     /// Offset of the old primary after it paused writes, if it was read.
     pub(super) old_offset: Option<u64>,
     pub(super) pause: Duration,
+    /// Whether the old primary has given up its role. Otherwise its clients must stay paused.
+    pub(super) demoted: bool,
 }
 
 /// Why the server's own failover did not promote the target.
@@ -30,10 +32,11 @@ enum NotPromoted {
     Unknown(String),
 }
 
-/// Promotes the target. After any error except [`SwitchoverError::Unknown`], the old primary stays active and accepts
-/// writes.
+/// Promotes the target, which the primary knows as `listed`. After any error except [`SwitchoverError::Unknown`], the
+/// old primary stays active and accepts writes.
 pub(super) async fn promote(
     plan: &SwitchoverPlan,
+    listed: &Endpoint,
     from: &ServerClient,
     to: &ServerClient,
     acks: &mut AckRequester,
@@ -42,7 +45,7 @@ pub(super) async fn promote(
         from: plan.from.clone(),
         reason,
     };
-    let reason = match promote_by_failover(plan, from, to, acks).await {
+    let reason = match promote_by_failover(plan, listed, from, to, acks).await {
         Ok(promoted) => return Ok(promoted),
         Err(NotPromoted::TooSlow(why)) => {
             demote_target(plan, from, to).await;
@@ -63,26 +66,31 @@ pub(super) async fn promote(
             Ok(promoted)
         }
         Err(why) => {
-            // Resume writes immediately after any error. The pause also has a timeout.
-            if let Err(err) = from.client_unpause().await {
-                tracing::warn!(server = %plan.from, error = %err, "Cannot resume clients; the pause ends after its timeout");
-            }
+            resume_clients(from).await;
             demote_target(plan, from, to).await;
             Err(aborted(format!("{why} (before that: {reason})")))
         }
     }
 }
 
+/// Ends a pause of writes at once. A server that is a replica by now refuses the writes that were waiting.
+pub(super) async fn resume_clients(server: &ServerClient) {
+    if let Err(err) = server.client_unpause().await {
+        tracing::warn!(server = %server.endpoint(), error = %err, "Cannot resume clients; the pause ends after its timeout");
+    }
+}
+
 /// Uses the server's own failover: the primary pauses writes, waits for the target, and then both change their roles.
 async fn promote_by_failover(
     plan: &SwitchoverPlan,
+    listed: &Endpoint,
     from: &ServerClient,
     to: &ServerClient,
     acks: &mut AckRequester,
 ) -> Result<Promoted, NotPromoted> {
     acks.request().await;
     let start = Instant::now();
-    match from.failover_to(&plan.to, plan.pause_limit).await {
+    match from.failover_to(listed, plan.pause_limit).await {
         Ok(()) => {}
         Err(err) if err.is_silent() => {
             // The failover may have started. The state of the servers decides below.
@@ -103,6 +111,7 @@ async fn promote_by_failover(
                     fallback_reason: None,
                     old_offset,
                     pause: start.elapsed(),
+                    demoted: true,
                 });
             }
             State::InProgress(offset) => old_offset = Some(offset),
@@ -129,6 +138,7 @@ async fn promote_by_failover(
             fallback_reason: None,
             old_offset,
             pause: start.elapsed(),
+            demoted: true,
         }),
         State::StillPrimary => Err(NotPromoted::TooSlow(format!(
             "not complete within {} ms: {last}",
@@ -269,22 +279,15 @@ async fn promote_by_pausing_writes(
         tokio::time::sleep(SWITCHOVER_POLL).await;
         demoted = from.replicaof(Some(&plan.to)).await;
     }
-    match demoted {
-        // The old primary now refuses the writes that are waiting in its clients' connections.
-        Ok(()) => {
-            if let Err(err) = from.client_unpause().await {
-                tracing::warn!(server = %plan.from, error = %err, "Cannot resume clients; the pause ends after its timeout");
-            }
-        }
-        Err(err) => {
-            tracing::error!(server = %plan.from, error = %err, "Cannot demote the old primary");
-        }
+    if let Err(err) = &demoted {
+        tracing::error!(server = %plan.from, error = %err, "Cannot demote the old primary");
     }
     Ok(Promoted {
         path: SwitchoverPath::PauseAndReplicaof,
         fallback_reason: None,
         old_offset: Some(paused.offset),
         pause,
+        demoted: demoted.is_ok(),
     })
 }
 

@@ -89,7 +89,7 @@ pub struct Phases {
     pub check_ms: u64,
     /// Winning the votes.
     pub votes_ms: u64,
-    /// From the pause of writes to the promotion. This is the interruption that clients notice.
+    /// From the last pause of writes to the promotion. Under load, other pauses may come before it.
     pub pause_ms: u64,
     /// Notifying the Sentinels and reconfiguring the other replicas.
     pub notify_ms: u64,

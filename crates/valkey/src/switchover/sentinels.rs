@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A Sentinel that answers, with its state at the start.
-struct Member {
+struct Voter {
     client: SentinelClient,
     view: Option<PrimaryView>,
     peers: Vec<SentinelPeer>,
@@ -25,7 +25,7 @@ struct Member {
 pub(super) struct Sentinels {
     /// Number of Sentinels, including unreachable ones.
     all: usize,
-    members: Vec<Member>,
+    members: Vec<Voter>,
     unreachable: Vec<Endpoint>,
 }
 
@@ -42,7 +42,7 @@ impl Sentinels {
                 Some(view) => client.known_epoch(view).await?,
                 None => 0,
             };
-            Ok::<_, ValkeyError>(Member {
+            Ok::<_, ValkeyError>(Voter {
                 client,
                 view,
                 peers,
@@ -113,7 +113,7 @@ impl Sentinels {
         allow_minority: bool,
         involved: &[&Endpoint],
     ) -> Result<Tally, SwitchoverError> {
-        let mut voters: Vec<(&Member, &PrimaryView)> = self
+        let mut voters: Vec<(&Voter, &PrimaryView)> = self
             .members
             .iter()
             .filter_map(|member| Some((member, member.view.as_ref()?)))
@@ -210,13 +210,13 @@ struct Votes {
 
 /// Requests votes from the first voters, and from the others when one of them refuses or is slow.
 async fn request_votes(
-    voters: &[(&Member, &PrimaryView)],
+    voters: &[(&Voter, &PrimaryView)],
     first: usize,
     enough: usize,
     epoch: u64,
     candidate: &str,
 ) -> Votes {
-    let ask = |(member, view): &(&Member, &PrimaryView)| {
+    let ask = |(member, view): &(&Voter, &PrimaryView)| {
         let (client, address) = (member.client.clone(), view.address.clone());
         async move { client.vote(&address, epoch, candidate).await }
     };
@@ -251,29 +251,26 @@ async fn request_votes(
     }
 }
 
-impl Member {
+impl Voter {
     /// Notifies this Sentinel. Returns whether it names `primary` afterwards.
     async fn notify(&self, primary: &Endpoint, epoch: u64) -> Result<bool, ValkeyError> {
-        if self.client.primary_address().await?.as_ref() == Some(primary) {
-            return Ok(true);
-        }
+        let knows = self.view.as_ref().is_some_and(|it| it.address == *primary);
         // A Sentinel accepts hello messages only from Sentinels that it knows.
-        let Some(peer) = self.peers.first() else {
-            return Ok(false);
-        };
-        let hello = Hello {
-            sentinel: peer.address.clone(),
-            sentinel_id: peer.id.clone(),
-            current_epoch: epoch,
-            primary: primary.clone(),
-            config_epoch: epoch,
-        };
-        self.client.publish_hello(&hello).await?;
+        if !knows && let Some(peer) = self.peers.first() {
+            let hello = Hello {
+                sentinel: peer.address.clone(),
+                sentinel_id: peer.id.clone(),
+                current_epoch: epoch,
+                primary: primary.clone(),
+                config_epoch: epoch,
+            };
+            self.client.publish_hello(&hello).await?;
+        }
         Ok(self.client.primary_address().await?.as_ref() == Some(primary))
     }
 }
 
-fn disagrees(member: &Member, reason: String) -> SwitchoverError {
+fn disagrees(member: &Voter, reason: String) -> SwitchoverError {
     SwitchoverError::Sentinels {
         sentinel: member.client.endpoint().clone(),
         reason,

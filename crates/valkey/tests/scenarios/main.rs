@@ -212,7 +212,7 @@ async fn missing_permissions_of_sentinel_are_detected() {
 /// A switchover closes the connection of a client that does not use Sentinel, so it cannot write to the old primary.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_disconnects_clients_of_the_old_primary() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::without_failovers(3).await;
     let mut user = redis::cmd("ACL");
     user.arg(&["SETUSER", "application", "on", ">secret", "~*", "+@all"]);
     client_without_sentinel(&cluster, 0)

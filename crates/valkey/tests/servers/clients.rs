@@ -49,8 +49,9 @@ async fn servers_accept_the_configuration_and_report_their_state() {
     let mut changed = settings.clone();
     changed.options.max_clients = 500;
     changed.options.persistence = Persistence::Rdb;
+    changed.options.backlog_bytes = Some(1 << 30);
     let differing = changed.differing(&current);
-    assert_eq!(differing.len(), 3, "{differing:?}");
+    assert_eq!(differing.len(), 5, "{differing:?}");
     let texts: Vec<(&str, &str)> = differing.iter().map(|(n, v)| (*n, v.as_str())).collect();
     replica.config_set(&texts).await.unwrap();
     assert_eq!(

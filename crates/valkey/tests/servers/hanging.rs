@@ -45,8 +45,12 @@ async fn restarting_the_sentinel_ends_a_failover_whose_promoted_server_died() {
     let new = new.unwrap();
     cluster.nodes[new].server_process = None;
     // Otherwise the Sentinels sometimes promote the last replica before both are seen to agree on the failure.
-    let last = cluster.server(3 - new).await;
-    last.config_set(&[("replica-priority", "0")]).await.unwrap();
+    // Sentinel closes the connections of a server when it reconfigures it, which it does about now.
+    eventually("the last replica is not promotable", LONG, || async {
+        let last = cluster.try_server(3 - new).await?;
+        last.config_set(&[("replica-priority", "0")]).await.ok()
+    })
+    .await;
 
     let limit_ms = u64::try_from(FAILOVER_TIMEOUT.as_millis()).unwrap();
     let primary = eventually("the failover exceeds its timeout", LONG, || async {

@@ -13,7 +13,7 @@ use valkey::hello::{Hello, current_epochs};
 use valkey::limits::{ANSWER_BYTES_MAX, COMMAND_TIMEOUT, CONNECT_TIMEOUT, EPOCH_MAX};
 use valkey::{Credentials, Endpoint, InternalUser, SentinelClient, ServerClient};
 
-use testkit::valkey_cluster::{Cluster, eventually};
+use testkit::valkey_cluster::{Cluster, PATIENCE, eventually};
 
 /// How a hostile process answers.
 #[derive(Debug, Clone, Copy)]
@@ -173,7 +173,9 @@ async fn only_sentinels_and_the_charm_can_publish_hello_messages() {
             .set_skip_set_lib_name();
         let info = (at.host(), at.port()).into_connection_info().unwrap();
         let client = redis::Client::open(info.set_redis_settings(settings)).unwrap();
-        let mut connection = client.get_multiplexed_async_connection().await.unwrap();
+        let connecting = || async { client.get_multiplexed_async_connection().await.ok() };
+        let mut connection = eventually("it answers", PATIENCE, connecting).await;
+        connection.set_response_timeout(PATIENCE);
         let mut users = redis::cmd("ACL");
         let users: Vec<String> = users
             .arg("USERS")

@@ -12,6 +12,7 @@ mod hanging;
 mod hostile;
 mod membership;
 mod names;
+mod replay;
 mod room;
 mod snapshots;
 mod stopping;

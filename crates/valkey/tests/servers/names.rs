@@ -15,7 +15,7 @@ use crate::switchover::{assert_all_notified, assert_settled_on, plan};
 use testkit::namespace::{Resolver, inside};
 use testkit::{
     programs::newest_valkey,
-    valkey_cluster::{Cluster, eventually, server_program},
+    valkey_cluster::{Cluster, DETECTION, eventually, server_program},
 };
 
 const LONG: Duration = Duration::from_secs(60);
@@ -156,6 +156,7 @@ async fn pods_keep_their_names_when_their_addresses_change() {
     for program in [server_program(), newest_valkey()] {
         let mut pods = Pods::start(program, &resolver).await;
         println!("{}", pods.cluster.version);
+        pods.cluster.prevent_failovers().await;
         pods.assert_only_names().await;
         let asked = resolver.asked();
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -199,15 +200,11 @@ async fn pods_keep_their_names_when_their_addresses_change() {
             "pod of the primary recreated: complete view after {:?}",
             start.elapsed()
         );
-        pods.cluster
-            .server(1)
-            .await
-            .config_set(&[("replica-priority", "100")])
-            .await
-            .unwrap();
+        pods.cluster.serving(1).await;
         assert_settled_on(&pods.cluster, 1).await;
 
         // Delete the primary's pod and its name. Sentinel fails over.
+        pods.cluster.set_detection(DETECTION).await;
         let start = Instant::now();
         pods.delete(1);
         let new = pods.new_primary(&[0, 2], 1).await;
@@ -217,6 +214,7 @@ async fn pods_keep_their_names_when_their_addresses_change() {
         );
         pods.recreate(1, Some(new)).await;
         pods.cluster.serving(1).await;
+        pods.new_primary(&[0, 1, 2], 1).await;
         pods.cluster.settle_sentinels(2, 2).await;
         assert_settled_on(&pods.cluster, new).await;
         pods.assert_only_names().await;
@@ -232,6 +230,7 @@ async fn a_deleted_name_prevents_neither_a_start_nor_a_promotion() {
     for program in [server_program(), newest_valkey()] {
         let mut pods = Pods::start(program, &resolver).await;
         println!("{}", pods.cluster.version);
+        pods.cluster.prevent_failovers().await;
         // Delete the pod of a replica and restart the other Sentinels, which have its name in their files.
         pods.delete(2);
         for index in 0..2 {

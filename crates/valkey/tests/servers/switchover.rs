@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use valkey::limits::SWITCHOVER_BEHIND_BYTES;
 use valkey::switchover::{SwitchoverPath, SwitchoverPlan, SwitchoverRecord, switch_over};
 use valkey::{Endpoint, Role};
 
@@ -71,7 +72,7 @@ pub fn assert_all_notified(record: &SwitchoverRecord, sentinels: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_switchovers_lose_no_write_and_interrupt_writes_only_briefly() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::without_failovers(3).await;
     for index in 0..3 {
         // As with three units: a primary without replicas refuses writes.
         let fence = [
@@ -114,4 +115,62 @@ async fn twenty_switchovers_lose_no_write_and_interrupt_writes_only_briefly() {
     );
     assert_eq!(lost, 0);
     assert!(gaps[10] <= Duration::from_millis(250), "{gaps:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_slow_down_but_go_on_while_the_target_catches_up() {
+    let cluster = Cluster::without_failovers(3).await;
+    let writers = Writers::start(&cluster, 2);
+    let target = cluster.server(1).await;
+    // It answers, but applies nothing.
+    target
+        .client_pause_write(Duration::from_secs(60))
+        .await
+        .unwrap();
+    let mut primary = cluster.connection(0).await;
+    let value = "x".repeat(usize::try_from(SWITCHOVER_BEHIND_BYTES * 2).unwrap());
+    redis::Cmd::set("large", value)
+        .exec_async(&mut primary)
+        .await
+        .unwrap();
+
+    let plan = plan(&cluster, 0, 1);
+    let (record, ()) = tokio::join!(switch_over(&plan, &cluster.credentials), async {
+        eventually("writes are paused", Duration::from_secs(10), || async {
+            let mut info = redis::cmd("INFO");
+            let commands: String = info
+                .arg("commandstats")
+                .query_async(&mut primary.clone())
+                .await
+                .ok()?;
+            commands.contains("client|pause").then_some(())
+        })
+        .await;
+        let before = writers.acknowledged();
+        eventually("writes go on", Duration::from_secs(10), || async {
+            (writers.acknowledged() > before + 4).then_some(())
+        })
+        .await;
+        target.client_unpause().await.unwrap();
+    });
+    assert_all_notified(&record.unwrap(), 3);
+    wait_for_writes(&writers).await;
+    assert_eq!(writers.lost_on(&cluster, 1).await.1, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_the_old_primary_do_not_wait_for_the_end_of_a_pause() {
+    let cluster = Cluster::without_failovers(3).await;
+    let mut client = cluster.connection(0).await;
+    let primary = cluster.server(0).await;
+    let pause = Duration::from_secs(60);
+    primary.client_pause_write(pause).await.unwrap();
+    let plan = plan(&cluster, 0, 1);
+    let plan = SwitchoverPlan {
+        close_clients: false,
+        ..plan
+    };
+    switch_over(&plan, &cluster.credentials).await.unwrap();
+    let written = redis::Cmd::set("key", 1).exec_async(&mut client).await;
+    assert_eq!(written.unwrap_err().code(), Some("READONLY"));
 }

@@ -23,7 +23,7 @@ async fn assert_still_active(cluster: &Cluster, primary: usize, writers: &Writer
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_pauses_writes_if_the_server_refuses_failover() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::without_failovers(3).await;
     for (index, node) in cluster.nodes.iter().enumerate() {
         let users = server_users(&cluster.credentials, None).replace("+@all", "+@all -failover");
         std::fs::write(node.dir.join("users.acl"), &users).unwrap();
@@ -68,7 +68,7 @@ async fn a_switchover_pauses_writes_if_the_server_refuses_failover() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unsafe_switchover_is_refused_before_anything_changes() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::without_failovers(3).await;
     let writers = Writers::start(&cluster, 1);
     let credentials = cluster.credentials.clone();
     let refused = |error: SwitchoverError, part: &str| {
@@ -142,7 +142,7 @@ async fn an_unsafe_switchover_is_refused_before_anything_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_skips_epochs_that_are_in_use() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::without_failovers(3).await;
     // Every Sentinel is in a later epoch than the charm can read.
     for index in 0..3 {
         let sentinel = cluster.sentinel(index).await;
@@ -170,7 +170,7 @@ async fn a_switchover_skips_epochs_that_are_in_use() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_primary_is_replaced_by_the_best_replica() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::without_failovers(3).await;
     let writers = Writers::start(&cluster, 4);
     wait_for_writes(&writers).await;
     writers.mark();
@@ -197,7 +197,7 @@ async fn a_dead_primary_is_replaced_by_the_best_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinels_are_notified_of_an_incomplete_switchover_later() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::without_failovers(3).await;
     let writers = Writers::start(&cluster, 2);
     wait_for_writes(&writers).await;
     let from = cluster.server(0).await;
@@ -233,17 +233,6 @@ async fn sentinels_are_notified_of_an_incomplete_switchover_later() {
     wait_for_writes(&writers).await;
     assert_settled_on(&cluster, 2).await;
     assert_eq!(writers.lost_on(&cluster, 2).await.1, 0);
-}
-
-/// Prevents failovers by Sentinel during a test.
-async fn prevent_failovers(cluster: &Cluster) {
-    for index in 0..cluster.nodes.len() {
-        let sentinel = cluster.sentinel(index).await;
-        sentinel
-            .set(&[("down-after-milliseconds", "30000")])
-            .await
-            .unwrap();
-    }
 }
 
 async fn promoted(cluster: &Cluster, target: usize) -> Result<SwitchoverRecord, SwitchoverError> {
@@ -302,8 +291,7 @@ async fn recover(cluster: &Cluster, writers: &Writers) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_that_is_interrupted_at_any_time_loses_no_write() {
-    let cluster = Cluster::start(3).await;
-    prevent_failovers(&cluster).await;
+    let cluster = Cluster::without_failovers(3).await;
     let writers = Writers::start(&cluster, 3);
     wait_for_writes(&writers).await;
     let mut primary = 0;
@@ -326,8 +314,7 @@ async fn a_switchover_that_is_interrupted_at_any_time_loses_no_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_target_that_freezes_at_any_time_causes_no_lost_write() {
-    let cluster = Cluster::start(3).await;
-    prevent_failovers(&cluster).await;
+    let cluster = Cluster::without_failovers(3).await;
     let writers = Writers::start(&cluster, 3);
     wait_for_writes(&writers).await;
     let mut primary = 0;
@@ -401,7 +388,7 @@ async fn an_aborted_switchover_does_not_delay_a_failover() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switching_over_to_a_replica_that_just_came_online_loses_no_write() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::without_failovers(3).await;
     let writers = Writers::start(&cluster, 2);
     wait_for_writes(&writers).await;
     let target = cluster.add_node();
@@ -431,8 +418,7 @@ async fn switching_over_to_a_replica_that_just_came_online_loses_no_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_the_sentinels_already_name_can_be_promoted() {
-    let mut cluster = Cluster::start(3).await;
-    prevent_failovers(&cluster).await;
+    let mut cluster = Cluster::without_failovers(3).await;
     let writers = Writers::start(&cluster, 2);
     wait_for_writes(&writers).await;
     // The Sentinels name a server that follows an unreachable one. No server is active.

@@ -133,11 +133,7 @@ impl Writers {
         for task in self.tasks {
             task.await.unwrap();
         }
-        let at = &cluster.nodes[primary].server;
-        let password = expose(cluster, InternalUser::CharmedOperator);
-        let mut server = connect(at, InternalUser::CharmedOperator, &password)
-            .await
-            .unwrap();
+        let mut server = cluster.connection(primary).await;
         let (mut all, mut lost) = (0, 0);
         for log in &self.logs {
             let keys = std::mem::take(&mut log.lock().unwrap().acknowledged);

@@ -45,7 +45,7 @@ pub(super) fn service(mark: &Path) -> Result<ServiceSpec, PebbleError> {
         after: [Service::Server, Service::Sentinel]
             .map(|service| service.name().to_owned())
             .into(),
-        ..ServiceSpec::when_told(summary, command, POD_GRACE_LIMIT + SMALL_STOP_LIMIT)
+        ..ServiceSpec::on_request(summary, command, POD_GRACE_LIMIT + SMALL_STOP_LIMIT)
     })
 }
 

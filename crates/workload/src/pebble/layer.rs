@@ -84,7 +84,7 @@ pub struct ServiceSpec {
 impl ServiceSpec {
     /// Returns a service that starts only on request, and is not restarted when it ends.
     #[must_use]
-    pub fn when_told(summary: &str, command: String, kill_delay: Duration) -> Self {
+    pub fn on_request(summary: &str, command: String, kill_delay: Duration) -> Self {
         Self {
             r#override: Override::Replace,
             summary: summary.to_owned(),

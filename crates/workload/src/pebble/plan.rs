@@ -22,7 +22,7 @@ pub(super) fn layer(service: Service, launch: &Launch, mark: &Path) -> Result<La
     let spec = ServiceSpec {
         requires: vec![grace::NAME.to_owned()],
         environment: launch.environment.iter().cloned().collect(),
-        ..ServiceSpec::when_told(&summary, command_line(launch)?, stop_limit)
+        ..ServiceSpec::on_request(&summary, command_line(launch)?, stop_limit)
     };
     // Never of level `alive`: Kubernetes would kill a server that is loading its data.
     let check = launch.serves.clone().map(|(host, port)| CheckSpec {

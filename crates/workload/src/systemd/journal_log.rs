@@ -10,7 +10,7 @@
 
 use super::names::Names;
 use super::systemctl::journalctl;
-use crate::limits::JOURNAL_LINES_TOLD;
+use crate::limits::JOURNAL_LINES_MAX;
 use crate::{Service, WorkloadError, files};
 
 /// Journal filter by the name of the process. It excludes the lines of Valkey in the same service.
@@ -47,7 +47,7 @@ impl Said {
     }
 }
 
-/// Returns the lines since the last call, oldest first and at most [`JOURNAL_LINES_TOLD`].
+/// Returns the lines since the last call, oldest first and at most [`JOURNAL_LINES_MAX`].
 ///
 /// # Errors
 ///
@@ -61,7 +61,7 @@ pub(super) async fn since_last(names: &Names) -> Result<Vec<Said>, WorkloadError
     let [server, watch, backup] = [Service::Server, Service::Watch, Service::Backup]
         .map(|it| format!("--unit={}", names.service(it)));
     let read_on = format!("--cursor-file={}", cursor.display());
-    let lines = format!("--lines={JOURNAL_LINES_TOLD}");
+    let lines = format!("--lines={JOURNAL_LINES_MAX}");
     let arguments = [
         &read_on,
         &lines,

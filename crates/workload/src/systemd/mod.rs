@@ -106,7 +106,7 @@ impl SystemdWorkload {
     /// # Errors
     ///
     /// [`WorkloadError`] if the journal cannot be read.
-    pub async fn logged_outside_hooks(&self) -> Result<Vec<Said>, WorkloadError> {
+    pub async fn new_service_logs(&self) -> Result<Vec<Said>, WorkloadError> {
         journal_log::since_last(&self.names).await
     }
 

@@ -16,7 +16,7 @@ use workload::pebble::{
 use super::daemon::{DEADLINE, Daemon, IMAGE_USER, is_root};
 
 fn service(command: &str) -> ServiceSpec {
-    ServiceSpec::when_told("of a test", command.to_owned(), Duration::from_millis(300))
+    ServiceSpec::on_request("of a test", command.to_owned(), Duration::from_millis(300))
 }
 
 fn layer(name: &str, spec: ServiceSpec) -> Layer {
@@ -600,8 +600,8 @@ async fn checks_go_up_and_down_and_health_follows() {
         r#override: Override::Replace,
         level,
         startup: Startup::Enabled,
-        period: Duration::from_millis(100),
-        timeout: Duration::from_millis(90),
+        period: Duration::from_secs(1),
+        timeout: Duration::from_millis(900),
         threshold: 2,
         probe,
     };

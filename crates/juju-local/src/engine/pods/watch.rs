@@ -35,7 +35,7 @@ pub fn start(engine: &Arc<Engine>, name: &str) {
     let (engine, name) = (Arc::clone(engine), name.to_owned());
     std::thread::spawn(move || {
         let mut memory = Memory::default();
-        while look(&engine, &name, &mut memory) {
+        while check_containers(&engine, &name, &mut memory) {
             std::thread::sleep(POD_POLL);
         }
         engine.lock().watched.remove(&name);
@@ -43,7 +43,7 @@ pub fn start(engine: &Arc<Engine>, name: &str) {
 }
 
 /// Checks the containers once. Returns whether there is still a pod to monitor.
-fn look(engine: &Arc<Engine>, name: &str, memory: &mut Memory) -> bool {
+fn check_containers(engine: &Arc<Engine>, name: &str, memory: &mut Memory) -> bool {
     let (pod, period) = {
         let state = engine.lock();
         let Some(unit) = state.model.units.get(name) else {
@@ -83,14 +83,14 @@ fn look(engine: &Arc<Engine>, name: &str, memory: &mut Memory) -> bool {
             }
             if known.as_ref() != Some(&boot) {
                 engine.lock().boots.insert(key, boot);
-                tell(engine, name, hook(Kind::PebbleReady, container));
+                queue_hook(engine, name, hook(Kind::PebbleReady, container));
             }
         }
         let after = memory.after.entry(container.clone()).or_default();
         for notice in pebble::notices(&pod.socket(container), after).unwrap_or_default() {
             after.clone_from(&notice.last_repeated);
             if let Some(hook) = meaning(&pod, container, &notice) {
-                tell(engine, name, hook);
+                queue_hook(engine, name, hook);
             }
         }
     }
@@ -157,7 +157,7 @@ fn meaning(pod: &Pod, container: &str, notice: &Notice) -> Option<Hook> {
 }
 
 /// Queues a hook, unless the same one waits already.
-fn tell(engine: &Engine, name: &str, hook: Hook) {
+fn queue_hook(engine: &Engine, name: &str, hook: Hook) {
     let mut state = engine.lock();
     let queue = state.workload.entry(name.to_owned()).or_default();
     if !queue.contains(&hook) {

@@ -19,7 +19,7 @@ use super::{Outcome, number, refusal, text_in, unknown};
 const NAME: &[u8] = MONITOR_NAME.as_bytes();
 
 impl Cluster {
-    /// Carries out a command on a Sentinel that works.
+    /// Runs a command on a Sentinel that works.
     pub(super) fn ask_sentinel(&mut self, host: Host, words: &[&[u8]]) -> Outcome {
         let now = self.now;
         if let [b"ACL", rest @ ..] = words {
@@ -95,7 +95,7 @@ impl Cluster {
         Outcome::Reply(value)
     }
 
-    /// Carries out a command that changes something.
+    /// Runs a command that changes something.
     fn change(&mut self, host: Host, words: &[&[u8]]) -> Outcome {
         let slow = self.hosts[host].slow_disk;
         let mut after = 0;
@@ -175,7 +175,7 @@ impl Cluster {
         Outcome::Late(after, value)
     }
 
-    /// Carries out one of the models' own commands; RESET says how many primaries it was about.
+    /// Runs one of the models' own commands; RESET says how many primaries it was about.
     fn command(&mut self, host: Host, command: &SentinelCommand, count: i64) -> Value {
         match self.do_sentinel(host, command) {
             Ok(_) if count > 0 => Value::Int(count),

@@ -16,7 +16,7 @@ use super::{Outcome, number, refusal, text_in, unknown};
 const HEARTBEAT_BYTES: u64 = 98;
 
 impl Cluster {
-    /// Carries out a command on a server that works.
+    /// Runs a command on a server that works.
     pub(super) fn ask_server(&mut self, host: Host, words: &[&[u8]], wait: &mut Wait) -> Outcome {
         let server = &self.hosts[host].server;
         let value = match words {
@@ -83,7 +83,7 @@ impl Cluster {
         Outcome::Reply(value)
     }
 
-    /// Carries out one of the models' own commands whose reply is `OK`.
+    /// Runs one of the models' own commands whose reply is `OK`.
     fn order(&mut self, host: Host, command: &ServerCommand) -> Outcome {
         match self.do_server(host, command) {
             Ok(_) => Outcome::Reply(Value::Okay),
@@ -105,7 +105,7 @@ impl Cluster {
         }
     }
 
-    /// Carries out one of the scripts about the membership lease, told apart by what they may do and are given.
+    /// Runs one of the scripts about the membership lease, told apart by what they may do and are given.
     fn lease_script(&mut self, host: Host, script: &[u8], arguments: &[&[u8]]) -> Outcome {
         let reads = script.starts_with(b"#!lua flags=no-writes\n");
         let now = self.now;
@@ -318,6 +318,9 @@ impl Cluster {
             }
         } else if fails {
             text.add("rdb_last_bgsave_status:err\r\n");
+        }
+        if server.fsync_until > self.now {
+            text.add("aof_pending_bio_fsync:1\r\n");
         }
         if server.log_busy_until > self.now {
             text.add("aof_rewrite_in_progress:1\r\n");

@@ -286,6 +286,24 @@ fn the_role_of_the_primary_is_switched_over_without_a_lost_write() {
 }
 
 #[test]
+fn a_switchover_waits_for_a_busy_disk_but_not_for_long_and_not_in_one_pause() {
+    for (busy_ms, expected_ms) in [(0, 0..200), (700, 700..900), (60_000, 2000..2200)] {
+        play(3, async |caller| {
+            caller
+                .world
+                .with(|all| all.hosts[1].server.fsync_until = all.now + busy_ms);
+            let sentinels = (0..3).map(sentinel).collect();
+            let plan = SwitchoverPlan::new(server(0), server(2), vec![server(1)], sentinels);
+            let begun = Instant::now();
+            let record = switchover::switch_over(&plan, &caller.credentials).await;
+            let (took_ms, record) = (begun.elapsed().as_millis(), record.unwrap());
+            assert!(expected_ms.contains(&took_ms), "{busy_ms}: {took_ms} ms");
+            assert!(record.phases.pause_ms < 100, "{record:?}");
+        });
+    }
+}
+
+#[test]
 fn sentinels_are_reset_until_they_know_exactly_the_members() {
     play(4, async |caller| {
         caller.world.with(|all| {
