@@ -66,7 +66,7 @@ fn main() {
     let mib = std::env::args()
         .find_map(|it| it.parse().ok())
         .unwrap_or(2048);
-    let model = Model::deployed(2);
+    let model = Model::new().detecting().with_units(2);
     let settled = model.settled(2, LIMIT);
     let (primary, replica) = (&settled.primary, &settled.replicas[0]);
     for unit in [primary, replica] {

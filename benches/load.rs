@@ -65,7 +65,7 @@ fn main() {
         }
     }
     let runs = |part| parts.is_empty() || parts.iter().any(|it| it == part);
-    let model = Model::alone();
+    let model = Model::new().detecting();
     model.deploy(3, &[]);
     let mut bench = Bench {
         model,

@@ -60,7 +60,7 @@ fn main() {
     // Building the programs does not count.
     let _ = testkit::programs::charm();
     let started = Instant::now();
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     row(
         "deploy three units until all agree",
         &seconds(started.elapsed()),
@@ -77,7 +77,7 @@ fn main() {
     let verdict = writers.verify(&model, primary.address);
     row(
         "acknowledged writes in all of the above, lost",
-        &format!("{} of {}", verdict.lost, verdict.acknowledged),
+        &format!("{} of {}", verdict.lost.len(), verdict.acknowledged.len()),
     );
 }
 

@@ -1,4 +1,4 @@
-//! The charm's archives for machines and for Kubernetes: they meet Juju's requirements, builds are reproducible,
+//! The charm's archives for machines and for Kubernetes: they meet Juju's requirements, packing is reproducible,
 //! charmcraft builds the same files, and Juju deploys each archive only where it belongs.
 
 #![allow(
@@ -239,7 +239,7 @@ fn check_archive(archive: &Path, kind: &str) -> Value {
 }
 
 #[test]
-fn builds_are_reproducible() {
+fn packing_the_same_program_gives_the_same_bytes() {
     let mut archives = BTreeSet::new();
     for umask in ["022", "077"] {
         let place = tempfile::tempdir().unwrap();

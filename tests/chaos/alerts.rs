@@ -103,7 +103,6 @@ impl Watched {
 }
 
 #[test]
-#[ignore = "takes minutes: run `scripts/test --all`"]
 fn planned_operations_cause_no_alert() {
     let watched = Watched::new("planned_operations_cause_no_alert");
     let model = &watched.world.model;
@@ -138,7 +137,6 @@ fn planned_operations_cause_no_alert() {
 }
 
 #[test]
-#[ignore = "waits for alerts for minutes: run `scripts/test --all`"]
 fn a_killed_and_an_isolated_primary_cause_their_alerts() {
     let mut watched = Watched::new("a_killed_and_an_isolated_primary_cause_their_alerts");
     watched.expect(
@@ -160,7 +158,6 @@ fn a_killed_and_an_isolated_primary_cause_their_alerts() {
 }
 
 #[test]
-#[ignore = "waits for alerts for minutes: run `scripts/test --all`"]
 fn isolated_and_frozen_replicas_cause_their_alerts() {
     let mut watched = Watched::new("isolated_and_frozen_replicas_cause_their_alerts");
     watched.expect(
@@ -193,7 +190,6 @@ fn isolated_and_frozen_replicas_cause_their_alerts() {
 }
 
 #[test]
-#[ignore = "waits for alerts for minutes: run `scripts/test --all`"]
 fn full_disks_memory_and_connections_cause_their_alerts() {
     let mut watched = Watched::new("full_disks_memory_and_connections_cause_their_alerts");
     watched.expect(

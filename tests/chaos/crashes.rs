@@ -5,10 +5,15 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::{
-    report::{CUT_OFF, FENCED, Limits, SERVER_KILLED, UNIT_LOST},
+    report::{FENCED, Limits, SERVER_KILLED},
     world::World,
 };
-use testkit::{drills::IN_FLIGHT, hooks::signal, model::A_UNIT};
+use testkit::{
+    drills::IN_FLIGHT,
+    hooks::signal,
+    model::A_UNIT,
+    timing::{MACHINE_LOST, SERVER_HUNG},
+};
 
 /// How long a process stays frozen: well beyond the promotion of a replica.
 const FROZEN: Duration = Duration::from_secs(20);
@@ -23,16 +28,16 @@ const SENTINEL_TILT_PERIOD: Duration = Duration::from_secs(10);
 /// ones must be on the unit's disk. A server that was frozen during a failover is killed before it wakes.
 const CRASH: Limits = Limits {
     lost: Some(IN_FLIGHT),
-    gap: Some(UNIT_LOST),
+    gap: Some(SERVER_HUNG),
     stale_writes_for: Some(FENCED),
     stale_writes_after_heal: Some(0),
     unpreserved_allowed: false,
     confirmed_allowed: false,
 };
 
-/// The same when no connection breaks, so that the Sentinels notice the failure only by the silence.
-const SILENCE: Limits = Limits {
-    gap: Some(CUT_OFF),
+/// The same when the whole machine is silent, so that the other units need not wait for a server that may be busy.
+const MACHINE: Limits = Limits {
+    gap: Some(MACHINE_LOST),
     ..CRASH
 };
 
@@ -49,7 +54,6 @@ fn kill_the_server() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn kill_sentinel() {
     let mut world = World::new("kill_sentinel");
     let process = world.model.sentinel_process(world.primary.address);
@@ -63,7 +67,6 @@ fn kill_sentinel() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn kill_server_and_sentinel() {
     let mut world = World::new("kill_server_and_sentinel");
     let server = world.model.server_process(world.primary.address);
@@ -75,7 +78,6 @@ fn kill_server_and_sentinel() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn kill_watcher_and_server() {
     let mut world = World::new("kill_watcher_and_server");
     let server = world.model.server_process(world.primary.address);
@@ -102,11 +104,10 @@ fn kill_the_unit() {
     world.hold_until(Duration::from_secs(10));
     world.end();
     world.model.handle(&["reboot", &lost.name]);
-    world.report(3).check(&CRASH);
+    world.report(3).check(&MACHINE);
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn freeze_the_server() {
     let mut world = World::new("freeze_the_server");
     let frozen = world.primary.clone();
@@ -118,7 +119,7 @@ fn freeze_the_server() {
     world.hold_until(FROZEN);
     world.end();
     World::wake(process);
-    world.report(3).check(&SILENCE);
+    world.report(3).check(&CRASH);
 }
 
 #[test]
@@ -142,12 +143,11 @@ fn freeze_the_server_until_failover() {
         stale_writes_for: Some(slept + FENCED),
         stale_writes_after_heal: Some(2 * IN_FLIGHT),
         confirmed_allowed: true,
-        ..SILENCE
+        ..CRASH
     });
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn freeze_server_and_sentinel() {
     let mut world = World::new("freeze_server_and_sentinel");
     let frozen = world.primary.clone();
@@ -162,11 +162,10 @@ fn freeze_server_and_sentinel() {
     world.end();
     World::wake(server);
     World::wake(sentinel);
-    world.report(3).check(&SILENCE);
+    world.report(3).check(&CRASH);
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn freeze_watcher_and_kill_server() {
     let mut world = World::new("freeze_watcher_and_kill_server");
     let lost = world.primary.clone();
@@ -187,7 +186,6 @@ fn freeze_watcher_and_kill_server() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn freeze_sentinel() {
     let mut world = World::new("freeze_sentinel");
     let process = world.model.sentinel_process(world.primary.address);
@@ -219,12 +217,11 @@ fn freeze_the_unit() {
         lost: Some(2 * IN_FLIGHT),
         stale_writes_after_heal: Some(IN_FLIGHT),
         stale_writes_for: None,
-        ..SILENCE
+        ..MACHINE
     });
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn kill_the_unit_soon_after_another_froze() {
     let mut world = World::new("kill_the_unit_soon_after_another_froze");
     let frozen = world.replicas[0].name.clone();
@@ -246,7 +243,6 @@ fn kill_the_unit_soon_after_another_froze() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn kill_two_units_in_a_row() {
     let mut world = World::new("kill_two_units_in_a_row");
     let first = world.primary.clone();
@@ -261,9 +257,8 @@ fn kill_two_units_in_a_row() {
     world.end();
     world.model.handle(&["reboot", &second.name]);
     world.report(3).check(&Limits {
-        gap: Some(UNIT_LOST),
         stale_writes_for: None,
         stale_writes_after_heal: None,
-        ..CRASH
+        ..MACHINE
     });
 }

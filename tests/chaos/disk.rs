@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use crate::{
-    report::{Limits, Report, UNIT_LOST},
+    report::{Limits, Report},
     world::World,
 };
-use testkit::model::{Unit, number};
+use testkit::{
+    model::{Unit, number},
+    timing::SERVER_HUNG,
+};
 
 /// Size of each unit's disk in MiB: room for the data, one copy, and the free space that copies require.
 const DISK: u32 = 160;
@@ -64,13 +67,12 @@ fn full_disk_of_the_primary() {
     clear_and_report(world, &full, &status).check(&Limits {
         lost: Some(0),
         // Sentinel considers a server down that refuses its pings.
-        gap: Some(UNIT_LOST),
+        gap: Some(SERVER_HUNG),
         ..Limits::default()
     });
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn full_disk_of_a_replica() {
     let (world, full) = fill_disk("full_disk_of_a_replica", false);
     let status = wait_until_reported(&world, &full);

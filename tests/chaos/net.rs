@@ -7,7 +7,7 @@
 use std::{
     fs::{self, File},
     io,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     os::{fd::AsFd, unix::fs::PermissionsExt},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use testkit::{
     owners::{is_orphaned, own_name},
-    writes::lock,
+    writers::lock,
 };
 
 /// Held by whoever removes leftovers, or makes some on purpose.
@@ -328,5 +328,13 @@ impl Net {
             state.display().to_string(),
         )
         .expect("cannot record the model's folder");
+    }
+}
+
+/// Returns an IPv4 address, which all units have here.
+pub fn v4(address: IpAddr) -> Ipv4Addr {
+    match address {
+        IpAddr::V4(address) => address,
+        IpAddr::V6(address) => panic!("{address} is of version 6"),
     }
 }

@@ -87,7 +87,7 @@ impl Drop for Sleeper {
 #[test]
 fn leftovers_of_crashed_runs_are_removed_and_networks_in_use_are_kept() {
     let net = Net::new();
-    let _sweep = testkit::writes::lock(&crate::net::SWEEP);
+    let _sweep = testkit::writers::lock(&crate::net::SWEEP);
     // No process has the ID 0, so this owner counts as gone.
     let orphan = format!("vochaos-0-1-{}", std::process::id());
     let space = format!("{orphan}-u0");

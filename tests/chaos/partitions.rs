@@ -6,14 +6,14 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::{
-    net::{Action, CLIENT_ADDRESS, Direction},
-    report::{CUT_OFF, FENCED, FENCED_BY_WATCHER, Limits, MACHINE_SILENT},
+    net::{Action, CLIENT_ADDRESS, Direction, v4},
+    report::{FENCED, FENCED_BY_WATCHER, Limits},
     world::World,
-    writers::v4,
 };
 use testkit::{
     hooks::signal,
     model::{A_UNIT, SERVER_PORT},
+    timing::{MACHINE_LOST, SERVER_HUNG},
     wire::info_field,
 };
 
@@ -30,7 +30,7 @@ const STILL_FOLLOWED: Duration = Duration::from_secs(5);
 /// Limits for every isolated primary.
 const ISOLATED: Limits = Limits {
     lost: None,
-    gap: Some(CUT_OFF),
+    gap: Some(SERVER_HUNG),
     stale_writes_for: Some(FENCED),
     stale_writes_after_heal: Some(0),
     unpreserved_allowed: false,
@@ -39,7 +39,7 @@ const ISOLATED: Limits = Limits {
 
 /// Isolates the primary until a replica was promoted, and for some time after that.
 fn isolate_primary(case: &'static str, direction: Direction, action: Action) {
-    let mut world = World::alone(case);
+    let mut world = World::new(case);
     let old = world.primary.clone();
     world.begin();
     world.isolate(&old, direction, action);
@@ -47,7 +47,7 @@ fn isolate_primary(case: &'static str, direction: Direction, action: Action) {
     world.hold_until(CUT);
     world.rejoin(&old);
     world.report(3).check(&Limits {
-        gap: Some(MACHINE_SILENT),
+        gap: Some(MACHINE_LOST),
         stale_writes_for: Some(FENCED_BY_WATCHER),
         ..ISOLATED
     });
@@ -83,48 +83,37 @@ fn cut_while_the_watcher_is_frozen() {
     assert!(waited > FENCED, "promoted after {waited:?}");
 }
 
-/// These need the whole machine; see [`World::alone`].
-mod alone {
-    use super::{Action, Direction, isolate_primary};
-
-    #[test]
-    fn cut_drop_both_ways() {
-        isolate_primary("cut_drop_both_ways", Direction::Both, Action::Drop);
-    }
-
-    #[test]
-    #[ignore = "one of many of its kind: run `scripts/test --all`"]
-    fn cut_reject_both_ways() {
-        isolate_primary("cut_reject_both_ways", Direction::Both, Action::Reject);
-    }
-
-    #[test]
-    #[ignore = "one of many of its kind: run `scripts/test --all`"]
-    fn cut_drop_outgoing() {
-        isolate_primary("cut_drop_outgoing", Direction::Out, Action::Drop);
-    }
-
-    #[test]
-    #[ignore = "one of many of its kind: run `scripts/test --all`"]
-    fn cut_drop_incoming() {
-        isolate_primary("cut_drop_incoming", Direction::In, Action::Drop);
-    }
-
-    #[test]
-    #[ignore = "one of many of its kind: run `scripts/test --all`"]
-    fn cut_reject_outgoing() {
-        isolate_primary("cut_reject_outgoing", Direction::Out, Action::Reject);
-    }
-
-    #[test]
-    #[ignore = "one of many of its kind: run `scripts/test --all`"]
-    fn cut_reject_incoming() {
-        isolate_primary("cut_reject_incoming", Direction::In, Action::Reject);
-    }
+#[test]
+fn cut_drop_both_ways() {
+    isolate_primary("cut_drop_both_ways", Direction::Both, Action::Drop);
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
+fn cut_reject_both_ways() {
+    isolate_primary("cut_reject_both_ways", Direction::Both, Action::Reject);
+}
+
+#[test]
+fn cut_drop_outgoing() {
+    isolate_primary("cut_drop_outgoing", Direction::Out, Action::Drop);
+}
+
+#[test]
+fn cut_drop_incoming() {
+    isolate_primary("cut_drop_incoming", Direction::In, Action::Drop);
+}
+
+#[test]
+fn cut_reject_outgoing() {
+    isolate_primary("cut_reject_outgoing", Direction::Out, Action::Reject);
+}
+
+#[test]
+fn cut_reject_incoming() {
+    isolate_primary("cut_reject_incoming", Direction::In, Action::Reject);
+}
+
+#[test]
 fn cut_and_the_agent_returns_late() {
     let mut world = World::new("cut_and_the_agent_returns_late");
     let old = world.primary.clone();
@@ -141,7 +130,6 @@ fn cut_and_the_agent_returns_late() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn cut_until_failover() {
     let mut world = World::new("cut_until_failover");
     let old = world.primary.clone();
@@ -157,7 +145,6 @@ fn cut_until_failover() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn cut_while_the_agents_keep_running() {
     let mut world = World::new("cut_while_the_agents_keep_running");
     let old = world.primary.clone();
@@ -173,7 +160,6 @@ fn cut_while_the_agents_keep_running() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn cut_with_one_replica() {
     let mut world = World::new("cut_with_one_replica");
     let (primary, near, far) = (
@@ -200,7 +186,6 @@ fn cut_with_one_replica() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn cut_from_one_replica() {
     let mut world = World::new("cut_from_one_replica");
     let (primary, replica) = (v4(world.primary.address), v4(world.replicas[0].address));
@@ -221,7 +206,6 @@ fn cut_from_one_replica() {
 }
 
 #[test]
-#[ignore = "one of many of its kind: run `scripts/test --all`"]
 fn cut_from_the_clients_only() {
     let mut world = World::new("cut_from_the_clients_only");
     world.begin();

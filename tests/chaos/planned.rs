@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use crate::{
     net::{Action, Direction},
-    report::{Limits, UNIT_LOST},
+    report::Limits,
     world::World,
 };
+
+use testkit::timing::{PLANNED_GAP, SERVER_HUNG};
 
 /// Limits for a planned operation.
 const PLANNED: Limits = Limits {
     lost: Some(0),
-    gap: Some(Duration::from_secs(1)),
+    gap: Some(PLANNED_GAP),
     stale_writes_for: None,
     stale_writes_after_heal: None,
     unpreserved_allowed: false,
@@ -65,7 +67,7 @@ fn intermittent_cuts() {
     world.report(3).check(&Limits {
         lost: None,
         // Two cuts that are each too short for a failover add up to more than one that is long enough.
-        gap: Some(UNIT_LOST + Duration::from_secs(8)),
+        gap: Some(SERVER_HUNG + Duration::from_secs(8)),
         stale_writes_for: None,
         stale_writes_after_heal: None,
         unpreserved_allowed: false,

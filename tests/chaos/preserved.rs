@@ -5,10 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::writers::{self, Acknowledged};
 use testkit::{
     model::Model,
     rescue::{self, Rescue},
+    writers::{self, Acknowledged},
 };
 
 /// Returns the data sets that all units preserved.

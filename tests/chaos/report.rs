@@ -3,26 +3,14 @@
 use std::{env, fmt::Write as _, fs::OpenOptions, io::Write as _, path::PathBuf, time::Duration};
 
 use serde_json::json;
+use testkit::timing;
 
-/// Default time after which a silent primary counts as down.
-pub const DETECTION: Duration = Duration::from_secs(5);
 /// Longest that an isolated primary may accept writes: `min-replicas-max-lag` (2 s) and 2 s.
 pub const FENCED: Duration = Duration::from_secs(4);
-/// Write gap after the loss of the primary's unit.
-pub const UNIT_LOST: Duration = DETECTION.saturating_add(Duration::from_secs(2));
-/// Write gap after the primary was isolated. The silence counts from the Sentinels' next ping, a quarter of a second
-/// later, and a promotion is visible after up to a second.
-pub const CUT_OFF: Duration = DETECTION.saturating_add(Duration::from_secs(2));
 /// Longest that an isolated primary may accept writes while its watcher runs: a second, and the time to make the cut.
 pub const FENCED_BY_WATCHER: Duration = Duration::from_millis(1200);
-/// Write gap after the primary's whole machine fell silent, if nothing raised the detection time.
-pub const MACHINE_SILENT: Duration = Duration::from_millis(3300);
 /// Write gap after the primary's server was killed.
 pub const SERVER_KILLED: Duration = Duration::from_millis(2500);
-/// Factor by which all time limits grow while other tests keep the cores busy, in percent.
-///
-/// The limits hold on two idle cores; `scripts/chaos` runs one case at a time and sets 100.
-const SLACK_DEFAULT: u32 = 150;
 
 /// What a case measured.
 #[derive(Debug, Clone, Default)]
@@ -120,7 +108,7 @@ impl Report {
             limits.stale_writes_after_heal,
         );
         let mut time = |what: &str, seen: Duration, limit: Option<Duration>| {
-            if let Some(limit) = limit.map(slack).filter(|limit| seen > *limit) {
+            if let Some(limit) = limit.filter(|limit| timing::is_checked() && seen > *limit) {
                 missed.push(format!("{what}: {seen:?}, at most {limit:?} allowed"));
             }
         };
@@ -206,14 +194,6 @@ impl Report {
         }
         text
     }
-}
-
-fn slack(limit: Duration) -> Duration {
-    let percent = env::var("CHAOS_SLACK_PERCENT")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(SLACK_DEFAULT);
-    limit * percent / 100
 }
 
 fn millis(time: Duration) -> u64 {

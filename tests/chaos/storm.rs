@@ -8,10 +8,9 @@ use std::{env, fmt, thread, time::Duration};
 use rustix::process::Signal;
 
 use crate::{
-    net::{Action, Direction},
+    net::{Action, Direction, v4},
     report::Limits,
     world::{World, signal_if_there},
-    writers::v4,
 };
 use testkit::{model::Unit, oracles};
 

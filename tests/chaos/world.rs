@@ -1,8 +1,9 @@
 //! An application in a network of its own, under writers, with the faults that a case can inject.
 
 use std::{
+    collections::BTreeSet,
     fs,
-    net::{IpAddr, Ipv4Addr},
+    net::Ipv4Addr,
     path::Path,
     time::{Duration, Instant},
 };
@@ -10,14 +11,15 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
-    net::{ADMIN, Action, CLIENT, CLIENT_ADDRESS, Direction, Net, SmallDisk},
+    net::{ADMIN, Action, CLIENT, CLIENT_ADDRESS, Direction, Net, SmallDisk, v4},
     preserved,
     report::Report,
-    writers::{self, Acknowledged, Kind, Writers, v4},
+    writers::{self, FOLLOWS, POLLS},
 };
 use testkit::{
     model::{A_UNIT, Model, Unit, number},
     oracles,
+    writers::{Acknowledged, Verdict, Writers},
 };
 
 /// Longest from a fault to the promotion of a replica, with slack for busy cores.
@@ -59,15 +61,7 @@ impl World {
 
     /// Like [`Self::new`], with another number of units, and with small disks of `disk_mib` MiB.
     pub fn with_disks(case: &'static str, units: usize, disk_mib: Option<u32>) -> Self {
-        Self::in_model(Model::new(), case, units, disk_mib)
-    }
-
-    /// Like [`Self::new`], while no other case runs. A busy machine raises the detection time.
-    pub fn alone(case: &'static str) -> Self {
-        Self::in_model(Model::alone(), case, 3, None)
-    }
-
-    fn in_model(model: Model, case: &'static str, units: usize, disk_mib: Option<u32>) -> Self {
+        let model = Model::new().detecting();
         let net = Net::new();
         net.record_state(model.state());
         net.namespace(ADMIN).enter();
@@ -84,7 +78,7 @@ impl World {
         model.deploy(units, &[]);
         let settled = model.settled(units, A_UNIT * u32::try_from(units).unwrap_or(3));
         let primary = settled.primary;
-        let writers = Writers::start(
+        let writers = writers::start(
             &model,
             primary.address,
             &net.namespace(CLIENT),
@@ -113,7 +107,7 @@ impl World {
 
     /// Waits until writes flow, so that the fault hits a busy application, and marks its beginning.
     pub fn begin(&mut self) -> Instant {
-        self.writers().flowing(&self.model, |_, _| true);
+        self.writers().flowing(&self.model);
         let now = Instant::now();
         self.began = Some(now);
         self.ended = None;
@@ -193,16 +187,11 @@ impl World {
             })
         });
         let redundancy = over.elapsed();
-        self.writers()
-            .flowing(&self.model, |kind, outside| outside && kind != Kind::Stays);
-        let gap_follows = self.writers().gap(Kind::Follows, began);
-        let gap_polls = self.writers().gap(Kind::Polls, began);
-        let acknowledged = self
-            .writers
-            .as_mut()
-            .expect("the writers are running")
-            .finish();
-        let lost = self.lost(settled.primary.address, &acknowledged);
+        let writers = self.writers.take().expect("the writers are running");
+        writers.flowing_among(&self.model, |writer| [FOLLOWS, POLLS].contains(&writer));
+        let gap_follows = writers.longest_gap_of(FOLLOWS, began);
+        let gap_polls = writers.longest_gap_of(POLLS, began);
+        let Verdict { acknowledged, lost } = writers.verify(&self.model, settled.primary.address);
         let old = self.primary.address;
         let in_force = self.in_force.unwrap_or(began);
         // A server executes a write when it arrives. The acknowledgement may have to be sent again for a long time.
@@ -239,8 +228,11 @@ impl World {
             println!(
                 "not preserved: {} of {:?}, first {} {:?} after the fault, last {:?}; preserved data sets: {:?}",
                 not_preserved.len(),
-                writers::servers(&not_preserved),
-                writers::key(first),
+                not_preserved
+                    .iter()
+                    .map(|write| write.server)
+                    .collect::<BTreeSet<_>>(),
+                first.write.key(),
                 first.at.saturating_duration_since(began),
                 not_preserved
                     .iter()
@@ -250,14 +242,6 @@ impl World {
             );
         }
         report
-    }
-
-    fn lost(&self, primary: IpAddr, writes: &[Acknowledged]) -> Vec<Acknowledged> {
-        let mut wire = self
-            .model
-            .server(primary)
-            .expect("cannot reach the primary to look for what was written");
-        writers::missing(&mut wire, writes)
     }
 
     /// Returns the process ID in a unit's pid file, if it is a Valkey process of this model.

@@ -158,14 +158,13 @@ fn the_documented_programs_go_on_after_a_switchover_and_a_failover() {
 }
 
 #[test]
-#[ignore = "needs a Maven repository: run `scripts/test --all`"]
 fn the_documented_programs_in_java_go_on_after_a_switchover_and_a_failover() {
     go_on(true);
 }
 
 fn go_on(java: bool) {
     let libraries = &libraries::prepare(java, None);
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let password = declare_user(&model);
     let hosts: Vec<String> = model
         .units()

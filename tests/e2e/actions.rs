@@ -177,7 +177,7 @@ fn a_switchover_reports_its_result_and_refuses_invalid_targets() {
 
 #[test]
 fn problems_are_reported_and_risky_operations_are_refused() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     let primary = settled.primary.name.clone();
     let [one, other] = &settled.replicas[..] else {
@@ -220,7 +220,7 @@ fn problems_are_reported_and_risky_operations_are_refused() {
 
 #[test]
 fn after_an_outage_the_administrator_can_continue_with_one_unit() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     let primary = settled.primary;
     let chosen = settled.replicas[0].name.clone();
@@ -299,7 +299,7 @@ fn after_an_outage_the_administrator_can_continue_with_one_unit() {
 
 #[test]
 fn the_last_unit_can_be_promoted_after_the_others_were_removed_by_force() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     let chosen = settled.replicas[0].name.clone();
     let lost = [&settled.primary.name, &settled.replicas[1].name];

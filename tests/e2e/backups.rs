@@ -342,7 +342,7 @@ fn numbers(model: &Model, unit: &Unit) -> usize {
 
 #[test]
 fn every_second_can_be_restored_also_after_the_loss_of_all_units() {
-    let model = Model::new();
+    let model = Model::new().detecting();
     // Its restores use a database that the new application below does not have.
     model.deploy(3, &[("databases", "32")]);
     model.settled(3, A_UNIT * 3);
@@ -525,7 +525,7 @@ fn data_set(model: &Model) -> String {
 }
 
 fn interrupt_restores(cases: &[(&str, &str)]) {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let server = Server::beside(&model);
     let relay = Relay::to(&server);
     stores::configure(
@@ -615,7 +615,6 @@ fn an_interrupted_restore_leaves_the_old_or_the_restored_data_and_nothing_else()
 }
 
 #[test]
-#[ignore = "the test above has the cases that differ most: run `scripts/test --all`"]
 fn a_restore_can_be_interrupted_in_every_other_way() {
     interrupt_restores(&[
         ("check", "store"),

@@ -56,7 +56,7 @@ type Damage = fn(&Path);
 
 #[test]
 fn a_unit_with_unreadable_data_copies_it_from_the_primary() {
-    let model = Model::deployed(3);
+    let model = Model::new().with_damaged_files().with_units(3);
     let writers = Writers::start_usual(&model);
     let cases: [(&str, Damage); 4] = [
         ("a hole in the log", |storage| {
@@ -114,7 +114,7 @@ fn a_unit_with_unreadable_data_copies_it_from_the_primary() {
 
 #[test]
 fn the_only_copy_is_left_unchanged_and_the_status_says_how_to_repair_it() {
-    let model = Model::deployed(1);
+    let model = Model::new().with_damaged_files().with_units(1);
     let unit = model.settled(1, A_UNIT).primary;
     let mut wire = model.server(unit.address).unwrap();
     for key in 0..200 {

@@ -14,7 +14,7 @@ use testkit::{
     charm,
     hooks::{agent, hook, kill, leader, relation_get, relation_set, says, server_processes},
     model::{A_UNIT, Model, SERVER_PORT},
-    oracles,
+    oracles, timing,
     writers::Writers,
 };
 
@@ -200,7 +200,7 @@ fn a_port_in_use_is_reported_and_the_unit_starts_once_it_is_free() {
 
 #[test]
 fn a_frozen_peer_and_a_failing_hook_tool_do_not_block_other_units() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     let writers = Writers::start_usual(&model);
     let (frozen, other) = (&settled.replicas[0].name, &settled.replicas[1].name);
@@ -210,9 +210,11 @@ fn a_frozen_peer_and_a_failing_hook_tool_do_not_block_other_units() {
         hook(&model, unit);
         let begun = Instant::now();
         hook(&model, unit);
-        let elapsed = begun.elapsed();
-        println!("a hook of {unit} with a frozen peer: {elapsed:?}");
-        assert!(elapsed < HOOK_WITH_FROZEN_PEER, "{unit}: {elapsed:?}");
+        timing::at_most(
+            "a hook with a frozen peer",
+            begun.elapsed(),
+            HOOK_WITH_FROZEN_PEER,
+        );
     }
     model.handle(&["thaw", frozen]);
     model.settled(3, A_UNIT * 2);

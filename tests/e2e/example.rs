@@ -13,7 +13,7 @@ use testkit::{
 };
 
 /// Opens the application's page, as a browser does, and returns the number that it shows.
-fn visit(model: &Model) -> Result<u32, String> {
+pub fn visit(model: &Model) -> Result<u32, String> {
     let status = model.status()["applications"]["counter"]["application-status"].clone();
     let message = status["message"].as_str().unwrap_or_default();
     let address = message.strip_prefix("http://").ok_or(message)?;
@@ -30,12 +30,31 @@ fn visit(model: &Model) -> Result<u32, String> {
     number.ok_or(page)
 }
 
-#[test]
-fn the_counter_goes_on_through_a_switchover_and_a_failover() {
-    let model = Model::deployed(3);
+/// Deploys the application and relates it to Valkey.
+pub fn deploy_counter(model: &Model) {
     let charm = repository().join("examples/counter");
     model.juju(&["deploy", &charm.display().to_string()]);
     model.juju(&["integrate", "counter", "valkey"]);
+}
+
+/// Waits until the application's endpoint ends with a text.
+pub fn wait_for_store(model: &Model, end: &str) {
+    let store = agent(model, "counter/0").join("charm/store.json");
+    model.wait_until(&format!("the application uses {end}"), A_UNIT, || {
+        let store = fs::read(&store).map_err(|error| error.to_string())?;
+        let store: serde_json::Value = serde_json::from_slice(&store).unwrap();
+        let endpoint = store["endpoints"].as_str().unwrap();
+        endpoint
+            .ends_with(end)
+            .then_some(())
+            .ok_or(endpoint.to_owned())
+    });
+}
+
+#[test]
+fn the_counter_goes_on_through_a_switchover_and_a_failover() {
+    let model = Model::new().detecting().with_units(3);
+    deploy_counter(&model);
     let first = model.wait_until("the page counts", A_UNIT, || visit(&model));
     assert_eq!(first, 1);
     model.switch_over(None);
@@ -49,13 +68,6 @@ fn the_counter_goes_on_through_a_switchover_and_a_failover() {
     assert!(third >= 3, "{third}");
 
     model.configure(&[("tls", "true")]);
-    let store = agent(&model, "counter/0").join("charm/store.json");
-    model.wait_until("the application uses TLS", A_UNIT, || {
-        let store = fs::read_to_string(&store).unwrap();
-        store
-            .contains(":6380")
-            .then_some(())
-            .ok_or_else(|| "not yet".to_owned())
-    });
+    wait_for_store(&model, ":6380");
     assert!(visit(&model).is_ok_and(|number| number > third));
 }

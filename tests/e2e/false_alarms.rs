@@ -10,7 +10,7 @@ use testkit::{
 
 #[test]
 fn an_endless_script_that_has_not_written_is_ended_without_a_failover() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let primary = model.settled(3, A_UNIT).primary;
     let address = SocketAddr::new(primary.address, SERVER_PORT);
     let mut wire = Wire::connect(

@@ -102,7 +102,7 @@ fn a_killed_sentinel_restarts_with_the_same_id() {
 
 #[test]
 fn a_lost_primary_is_replaced_and_returns_as_a_replica() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let lost = model.settled(3, A_UNIT).primary;
     let started = Instant::now();
@@ -131,9 +131,8 @@ fn a_primary_that_lost_its_disk_does_not_empty_the_replicas() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn the_loss_of_the_leader_does_not_stop_the_other_units() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let leader = model
         .units()
         .into_iter()
@@ -179,7 +178,7 @@ fn all_units_crash_at_once_and_return_in_any_order() {
 
 #[test]
 fn with_two_of_three_units_lost_writes_stop_until_one_returns() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     for replica in &settled.replicas {
         model.handle(&["kill", &replica.name]);
@@ -207,9 +206,8 @@ fn with_two_of_three_units_lost_writes_stop_until_one_returns() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn a_unit_can_be_removed_while_another_is_down() {
-    let model = Model::new();
+    let model = Model::new().detecting();
     model.deploy(5, &[]);
     let settled = model.settled(5, A_UNIT * 5);
     let writers = Writers::start_usual(&model);
@@ -293,7 +291,6 @@ fn a_crash_of_the_agents_does_not_affect_the_data() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn an_application_resumes_from_detached_storage_after_all_units_were_removed() {
     let model = Model::deployed(3);
     let writers = Writers::start_usual(&model);

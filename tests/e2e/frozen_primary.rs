@@ -75,7 +75,7 @@ impl Queued {
 
 #[test]
 fn a_frozen_primary_that_was_replaced_is_killed_before_it_wakes() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let frozen = model.settled(3, A_UNIT).primary;
     let mut queued = Queued::connect(&model, frozen.address);
@@ -111,7 +111,7 @@ pub fn has_ended(process: Pid) -> bool {
 
 #[test]
 fn a_server_that_freezes_briefly_keeps_running() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let primary = model.settled(3, A_UNIT).primary;
     let process = model.server_process(primary.address);
     // Shorter than the detection time, and longer than the watcher takes to notice the silence.
@@ -124,9 +124,8 @@ fn a_server_that_freezes_briefly_keeps_running() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn a_frozen_primary_that_was_not_replaced_keeps_running() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     let process = model.server_process(settled.primary.address);
     // Without a majority of Sentinels no replica is promoted, so the frozen server has the only current copy.
@@ -143,9 +142,8 @@ fn a_frozen_primary_that_was_not_replaced_keeps_running() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn a_frozen_unit_becomes_a_replica_when_it_wakes() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let frozen = model.settled(3, A_UNIT).primary;
     let mut queued = Queued::connect(&model, frozen.address);
@@ -182,7 +180,7 @@ fn a_frozen_unit_becomes_a_replica_when_it_wakes() {
 
 #[test]
 fn a_primary_that_is_replaced_during_a_script_loses_no_acknowledged_write() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let busy = model.settled(3, A_UNIT).primary;
     let address = SocketAddr::new(busy.address, SERVER_PORT);
@@ -197,7 +195,7 @@ fn a_primary_that_is_replaced_during_a_script_loses_no_acknowledged_write() {
     writers.expect_nothing_lost(&model, &settled.primary);
 }
 
-/// These need the whole machine; see [`Model::alone`].
+/// These need the whole machine, so only the tier `timing` has them.
 mod alone {
     use super::*;
 
@@ -246,7 +244,7 @@ mod alone {
 
     #[test]
     fn a_busy_primary_keeps_accepting_writes() {
-        let model = Model::alone();
+        let model = Model::new().detecting();
         model.deploy(3, &[]);
         let primary = model.settled(3, A_UNIT * 3).primary;
         let password = &model.passwords().server;

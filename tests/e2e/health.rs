@@ -17,9 +17,9 @@ use testkit::{
     hooks::signal,
     model::{A_UNIT, Model, Unit},
     programs::repository,
+    timing,
     wire::Wire,
     writers::{Kind, Writers},
-    writes::is_primary,
 };
 
 use crate::frozen_primary::has_ended;
@@ -29,9 +29,8 @@ const PORT: u16 = 8008;
 /// Timeout of connections and replies.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// Longest time from a promotion until clients write again. On a machine with far too much to do, it was 0.9 s after a
-/// switchover and 2.8 s after a failover.
-const RESUMED: Duration = Duration::from_secs(10);
+/// Longest time from a promotion until clients write again: `HAProxy` has to notice it.
+const RESUMED: Duration = Duration::from_secs(3);
 
 /// Sends the head of a request and returns the status and the body of the answer.
 fn send(address: IpAddr, head: &str) -> io::Result<(u16, String)> {
@@ -109,8 +108,7 @@ fn promotion(model: &Model, units: &[Unit], change: impl FnOnce()) -> Instant {
     // A failover ends all connections of the new primary.
     let is_promoted = |unit: &Unit| {
         let wire = model.server(unit.address);
-        wire.and_then(|mut wire| is_primary(&mut wire))
-            .unwrap_or(false)
+        wire.and_then(|mut wire| wire.is_primary()).unwrap_or(false)
     };
     thread::scope(|scope| {
         let watcher = scope.spawn(move || {
@@ -128,7 +126,7 @@ fn promotion(model: &Model, units: &[Unit], change: impl FnOnce()) -> Instant {
 
 #[test]
 fn clients_of_haproxy_follow_the_primary() {
-    let model = Model::new();
+    let model = Model::new().detecting();
     model.deploy(3, &[("health-port", "8008")]);
     let before = model.settled(3, A_UNIT * 3);
     for unit in model.units() {
@@ -151,8 +149,7 @@ fn clients_of_haproxy_follow_the_primary() {
     });
     writers.flowing(&model);
     let resumed = writers.resumed_after(promoted);
-    println!("writes resumed {resumed:?} after a switchover");
-    assert!(resumed < RESUMED);
+    timing::at_most("writes resumed after a switchover", resumed, RESUMED);
 
     let before = model.settled(3, A_UNIT);
     let promoted = promotion(&model, &before.replicas, || {
@@ -160,15 +157,14 @@ fn clients_of_haproxy_follow_the_primary() {
     });
     writers.flowing(&model);
     let resumed = writers.resumed_after(promoted);
-    println!("writes resumed {resumed:?} after a failover");
-    assert!(resumed < RESUMED);
+    timing::at_most("writes resumed after a failover", resumed, RESUMED);
 
     model.handle(&["reboot", &before.primary.name]);
     let primary = model.settled(3, A_UNIT * 2).primary;
     model.wait_until("clients that only read get a replica", A_UNIT, || {
         let password = &model.passwords().server;
         let wire = Wire::connect(proxy.replicas, "charmed-operator", password, ANSWER);
-        match wire.and_then(|mut wire| is_primary(&mut wire)) {
+        match wire.and_then(|mut wire| wire.is_primary()) {
             Ok(false) => Ok(()),
             other => Err(format!("{other:?}")),
         }
@@ -197,7 +193,7 @@ fn attack(unit: &Unit, stop: &AtomicBool) {
 /// The watcher has to notice the silence of a frozen primary, whatever its HTTP clients do.
 #[test]
 fn a_frozen_primary_is_unhealthy_and_killed_in_spite_of_hostile_clients() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     model.configure(&[("health-port", "8008")]);
     let frozen = model.settled(3, A_UNIT).primary;
     model.wait_until("the primary is healthy", A_UNIT, || {

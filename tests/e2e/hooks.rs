@@ -25,9 +25,8 @@ fn pause(model: &Model, unit: &str) -> Option<u64> {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn a_degraded_unit_reconciles_less_often_until_something_changes() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     let (lost, left) = (&settled.replicas[0].name, &settled.replicas[1].name);
     model.handle(&["kill", lost]);

@@ -1,19 +1,16 @@
 //! The life of an application: bootstrap, switchover, restart, options, actions.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 use testkit::{
     drills::IN_FLIGHT,
     model::{A_UNIT, Model},
     oracles, starts,
+    timing::{self, MEDIAN_SWITCHOVER, PLANNED_GAP},
     wire::Wire,
     writers::Writers,
 };
-
-/// Longest that writes may pause during a switchover. Far above what an idle machine needs: here the tests share two
-/// cores, and all builds are debug builds.
-const SWITCHOVER_GAP: Duration = Duration::from_secs(2);
 
 #[test]
 fn three_units_start_one_at_a_time_and_agree() {
@@ -61,7 +58,6 @@ fn a_single_unit_works_and_stays_primary_when_a_second_one_joins() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn five_and_seven_units_start_one_at_a_time_and_agree() {
     let model = Model::new();
     model.deploy(5, &[]);
@@ -99,11 +95,13 @@ fn ten_switchovers_in_a_row_lose_nothing() {
         }
         primary = after;
     }
-    println!("longest gaps: {gaps:?}");
-    assert!(
-        gaps.iter().all(|gap| *gap < SWITCHOVER_GAP),
-        "writes paused for too long: {gaps:?}"
+    gaps.sort();
+    timing::at_most(
+        "median gap of writes",
+        gaps[gaps.len() / 2],
+        MEDIAN_SWITCHOVER,
     );
+    timing::at_most("longest gap of writes", gaps[gaps.len() - 1], PLANNED_GAP);
     // One immediately after another: the replicas have not acknowledged anything to the new primary yet.
     for _ in 0..3 {
         model.switch_over(None);
@@ -116,7 +114,6 @@ fn ten_switchovers_in_a_row_lose_nothing() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn rebooting_all_units_in_turn_loses_at_most_writes_in_flight() {
     let model = Model::deployed(3);
     let writers = Writers::start_usual(&model);

@@ -32,6 +32,7 @@ mod refresh;
 mod scaling;
 mod secrets;
 mod sentinel_corruption;
+mod smoke;
 mod stale_primary;
 mod storage;
 mod tls;

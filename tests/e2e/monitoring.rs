@@ -213,7 +213,7 @@ fn expect_floods_to_be_harmless(model: &Model, unit: &Unit) {
 
 #[test]
 fn all_units_report_the_same_failover_even_one_that_joins_later() {
-    let model = Model::new();
+    let model = Model::new().detecting();
     model.deploy(3, &[("metrics-port", "9121")]);
     let old = model.settled(3, A_UNIT * 3).primary;
     model.handle(&["kill", &old.name]);

@@ -15,7 +15,7 @@ const FENCED: Duration = Duration::from_secs(20);
 
 #[test]
 fn an_isolated_primary_stops_accepting_writes_and_returns_as_a_replica() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let lost = model.settled(3, A_UNIT).primary;
     model.passwords();
@@ -52,9 +52,8 @@ fn an_isolated_primary_stops_accepting_writes_and_returns_as_a_replica() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn an_isolated_replica_does_not_interrupt_writes_and_catches_up() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let primary = model.settled(3, A_UNIT).primary;
     let units = model.units();

@@ -10,12 +10,13 @@ use std::{
 };
 
 use testkit::{
-    drills::{FAILOVER, IN_FLIGHT, SWITCHOVER_GAP},
+    drills::IN_FLIGHT,
     hooks, large_data,
     model::{A_UNIT, Model, Unit},
     oracles::Settled,
     pods::Net,
     rolling::{Story, watched},
+    timing::{self, PLANNED_GAP, SERVER_HUNG},
     writers::Writers,
 };
 
@@ -47,7 +48,7 @@ impl Deref for Pods {
 impl Pods {
     fn deployed(units: usize) -> (Self, Settled) {
         let net = Net::enter();
-        let model = Model::in_pods();
+        let model = Model::in_pods().detecting();
         model.deploy(units, &[("health-port", "8008")]);
         let settled = model.settled(units, A_UNIT * u32::try_from(units).unwrap_or(1));
         let writers = Some(Writers::start_usual(&model));
@@ -121,7 +122,8 @@ impl Pods {
         let verdict = writers.verify(&self.model, settled.primary.address);
         println!(
             "pods | acknowledged writes lost: {} of {}",
-            verdict.lost, verdict.acknowledged
+            verdict.lost.len(),
+            verdict.acknowledged.len()
         );
         verdict.expect_lost_at_most(most);
     }
@@ -129,13 +131,12 @@ impl Pods {
 
 impl Cost {
     fn expect_gap(&self, most: Duration) -> &Self {
-        assert!(self.gap < most, "writes paused for {:?}", self.gap);
+        timing::at_most("gap of writes", self.gap, most);
         self
     }
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn scaling_pods_up_and_down_loses_nothing() {
     let (pods, _) = Pods::deployed(3);
     pods.cost("3 to 5 units", 5, || {
@@ -145,7 +146,7 @@ fn scaling_pods_up_and_down_loses_nothing() {
     let cost = pods.cost("switchover by action", 5, || {
         pods.switch_over(Some(&highest.name));
     });
-    cost.expect_gap(SWITCHOVER_GAP);
+    cost.expect_gap(PLANNED_GAP);
     assert_eq!(cost.settled.primary.name, highest.name);
     // The removed pods include the primary's, and they all end at the same time.
     let cost = pods.cost(
@@ -161,7 +162,7 @@ fn scaling_pods_up_and_down_loses_nothing() {
             });
         },
     );
-    cost.expect_gap(SWITCHOVER_GAP);
+    cost.expect_gap(PLANNED_GAP);
     // The new pods have the numbers of removed ones and get their storage back.
     let cost = pods.cost("2 to 3 units, with their old storage", 3, || {
         pods.juju(&["scale-application", "valkey", "3"]);
@@ -177,7 +178,7 @@ fn an_evicted_primary_switches_over_and_a_refresh_replaces_one_pod_at_a_time() {
         pods.evict(&[], std::slice::from_ref(&primary));
     });
     assert_ne!(cost.settled.primary.name, primary.name);
-    cost.expect_gap(SWITCHOVER_GAP).story.expect_partial(1);
+    cost.expect_gap(PLANNED_GAP).story.expect_partial(1);
     let before = pods.units();
     let cost = pods.cost("all pods are replaced by a refresh, one by one", 3, || {
         let charm = testkit::charm::in_pods().display().to_string();
@@ -192,7 +193,7 @@ fn an_evicted_primary_switches_over_and_a_refresh_replaces_one_pod_at_a_time() {
             }
         });
     });
-    cost.expect_gap(SWITCHOVER_GAP).story.expect_partial(3);
+    cost.expect_gap(PLANNED_GAP).story.expect_partial(3);
     assert_eq!(cost.story.order(), ["valkey/2", "valkey/1", "valkey/0"]);
     pods.expect_lost_at_most(0, &cost.settled);
 }
@@ -204,17 +205,17 @@ fn crashed_servers_and_containers_restart_and_lose_at_most_writes_in_flight() {
     let replica = &settled.replicas[0];
     let cost = pods.cost("a replica's container restarts", 3, || restart(replica));
     assert_eq!(cost.settled.primary.name, settled.primary.name);
-    cost.expect_gap(SWITCHOVER_GAP);
+    cost.expect_gap(PLANNED_GAP);
     // Which unit is the primary afterwards depends on what is faster: the pre-start check of the restarted server, or
     // the failover.
     let primary = cost.settled.primary.clone();
     let cost = pods.cost("the primary's server is killed", 3, || {
         pods.kill_server(&primary);
     });
-    cost.expect_gap(FAILOVER);
+    cost.expect_gap(SERVER_HUNG);
     let primary = cost.settled.primary.clone();
     let cost = pods.cost("the primary's container restarts", 3, || restart(&primary));
-    cost.expect_gap(FAILOVER);
+    cost.expect_gap(SERVER_HUNG);
     let primary = cost.settled.primary.clone();
     let cost = pods.cost(
         "the primary's pod is deleted without a grace period",
@@ -223,7 +224,7 @@ fn crashed_servers_and_containers_restart_and_lose_at_most_writes_in_flight() {
             pods.evict(&["--now"], std::slice::from_ref(&primary));
         },
     );
-    cost.expect_gap(FAILOVER);
+    cost.expect_gap(SERVER_HUNG);
     pods.expect_lost_at_most(3 * IN_FLIGHT, &cost.settled);
 }
 
@@ -278,7 +279,6 @@ fn after_scaling_to_zero_a_pod_continues_with_its_volume_or_says_that_it_has_ano
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn a_crashed_replica_with_much_data_starts_without_its_files() {
     let (pods, _) = Pods::deployed(3);
     let (primary, replicas) = large_data::fill(&pods);

@@ -10,29 +10,22 @@ use std::{
 use tempfile::TempDir;
 use testkit::{
     charm,
-    drills::{IN_FLIGHT, SWITCHOVER_GAP},
+    drills::IN_FLIGHT,
     hooks,
     model::{A_UNIT, Model},
     oracles,
-    programs::newest_valkey,
+    programs::{self, newest_valkey},
     rolling::{self, all_run, newest_version},
+    timing::{self, PLANNED_GAP},
     wire::info_field,
     writers::Writers,
 };
-
-/// Longest that writes may pause when the primary is killed: detection, election, and slack.
-const FAILOVER_GAP: Duration = Duration::from_secs(30);
 
 /// The system's server.
 const SYSTEM_SERVER: &str = "/usr/bin/valkey-server";
 
 /// Values of the large data set, in number and in bytes.
 const LARGE: (usize, usize) = (240, 1_000_000);
-
-/// Returns the archive of the charm's first version; see `tests/fixtures/README.md`.
-fn first_version() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/first-version/valkey_amd64.charm")
-}
 
 /// The server binary of a model's units. It can be replaced, as an upgrade of its package would do.
 struct Program {
@@ -90,12 +83,8 @@ fn upgrade(
 
 /// Prints how long `what` took since `begun`, and expects that writes paused for less than `most` meanwhile.
 fn expect_gap(what: &str, writers: &Writers, begun: Instant, most: Duration) {
-    let gap = writers.longest_gap(begun);
-    eprintln!(
-        "{what}: {:?}, longest gap of writes {gap:?}",
-        begun.elapsed()
-    );
-    assert!(gap < most, "writes paused for {gap:?}");
+    println!("{what}: {:?}", begun.elapsed());
+    timing::at_most("gap of writes", writers.longest_gap(begun), most);
 }
 
 /// Refreshes to the charm under test.
@@ -213,7 +202,7 @@ fn new_settings_and_a_new_charm_cause_one_rolling_restart_without_full_copies() 
         story.expect_rolled(3, &primary.name);
         writers.flowing(&model);
         let what = format!("large {large}, order {:?}", story.order());
-        expect_gap(&what, &writers, begun, SWITCHOVER_GAP);
+        expect_gap(&what, &writers, begun, PLANNED_GAP);
         let settled = model.settled(3, A_UNIT);
         assert_ne!(
             settled.primary.name, primary.name,
@@ -236,7 +225,7 @@ fn a_valkey_upgrade_restarts_replicas_first_and_downgrades_are_refused() {
     assert!(story.restarts.iter().all(|it| it.version == newest));
     writers.flowing(&model);
     let what = format!("{old} to {newest}, order {:?}", story.order());
-    expect_gap(&what, &writers, begun, SWITCHOVER_GAP);
+    expect_gap(&what, &writers, begun, PLANNED_GAP);
     let shown = model.status()["applications"]["valkey"]["version"].clone();
     assert_eq!(
         shown.as_str(),
@@ -265,25 +254,32 @@ fn a_valkey_upgrade_restarts_replicas_first_and_downgrades_are_refused() {
 }
 
 #[test]
-fn the_first_version_of_the_charm_is_refreshed_without_restarting_servers() {
-    let (program, model, primary) = deployed(Some(first_version()));
+fn the_first_release_is_refreshed_under_writes_and_survives_an_outage() {
+    refresh_from("997b822");
+}
+
+#[test]
+fn the_second_release_is_refreshed_under_writes_and_survives_an_outage() {
+    refresh_from("6ae5203");
+}
+
+/// Shows that this charm understands what a released one wrote into databags, secrets and files.
+fn refresh_from(commit: &str) {
+    let (program, model, _) = deployed(Some(programs::released(commit)));
     let writers = Writers::start_usual(&model);
+    writers.write_enough(&model);
     let before = processes(&model);
-    let ((), story) = rolling::watched(&model, || {
-        refresh(&model);
-        wait_until_refreshed(&model, 3);
-    });
-    assert_eq!(
-        processes(&model),
-        before,
-        "nothing was restarted: {story:?}"
-    );
+    refresh(&model);
+    wait_until_refreshed(&model, 3);
+    assert_eq!(processes(&model), before, "nothing was restarted");
+    writers.write_enough(&model);
+
+    // The servers start from logs that began under the released charm.
+    writers.paused_on_disk(&model, || model.lose_power());
+    let settled = model.settled(3, A_UNIT * 3);
     writers.flowing(&model);
-    // This charm understands what the first version wrote: the next rolling restart works as usual.
-    let newest = newest_version();
-    let begun = Instant::now();
-    upgrade(&program, &model, &primary, &newest);
-    expect_gap("first version to this one", &writers, begun, SWITCHOVER_GAP);
+
+    upgrade(&program, &model, &settled.primary, &newest_version());
     let verified = model.run("valkey/leader", "verify", &[]);
     assert!(verified.completed(), "{}", verified.all());
     model.add_units(1);
@@ -292,9 +288,8 @@ fn the_first_version_of_the_charm_is_refreshed_without_restarting_servers() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn a_primary_killed_during_a_refresh_does_not_stop_it() {
-    let (program, model, primary) = deployed(Some(first_version()));
+    let (program, model, primary) = deployed(None);
     let old = version_of(&model, &primary);
     let writers = Writers::start_usual(&model);
     let newest = newest_version();
@@ -326,7 +321,7 @@ fn a_primary_killed_during_a_refresh_does_not_stop_it() {
         "primary killed during the refresh",
         &writers,
         begun,
-        FAILOVER_GAP,
+        timing::MACHINE_LOST,
     );
     writers
         .verify(&model, settled.primary.address)

@@ -6,9 +6,10 @@ use std::{
 };
 
 use testkit::{
-    drills::{IN_FLIGHT, SWITCHOVER_GAP},
+    drills::IN_FLIGHT,
     model::{A_UNIT, Model},
     oracles, starts,
+    timing::{self, PLANNED_GAP},
     wire::{Reply, info_field},
     writers::Writers,
 };
@@ -28,7 +29,6 @@ fn units_join_one_at_a_time_under_load_and_lose_nothing() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn removing_units_loses_nothing_when_the_others_are_notified_immediately() {
     shrink("3.6");
 }
@@ -63,11 +63,7 @@ fn shrink(variant: &str) {
     writers.refresh(&model);
     writers.flowing(&model);
     let gap = writers.longest_gap(started);
-    println!("{variant}: writes paused for {gap:?} while the primary left");
-    assert!(
-        gap < SWITCHOVER_GAP,
-        "writes paused for {gap:?} while the primary left"
-    );
+    timing::at_most("gap of writes while the primary left", gap, PLANNED_GAP);
 
     model.remove_units(&[&after.primary.name, &after.replicas[0].name]);
     let last = model.settled(1, A_UNIT * 3).primary;
@@ -131,9 +127,7 @@ fn a_unit_is_replaced_during_a_long_copy_and_in_spite_of_a_foreign_lease() {
             Ok(())
         }
     });
-    let took = started.elapsed();
-    println!("gone after {took:?}, while the new unit copies");
-    assert!(took < LEASE_TTL_MAX, "it took {took:?}");
+    timing::at_most("removal during a copy", started.elapsed(), LEASE_TTL_MAX);
     copies().expect("the copy continues");
 
     ask(&["CONFIG", "SET", "rdb-key-save-delay", "0"]);
@@ -227,7 +221,7 @@ fn two_of_three_units_are_removed_at_once() {
 
 #[test]
 fn a_lost_primary_is_replaced_and_its_forced_removal_leaves_no_stale_entry() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let lost = model.settled(3, A_UNIT).primary;
     model.handle(&["kill", &lost.name]);

@@ -13,6 +13,7 @@ use serde_json::Value;
 use testkit::{
     hooks::{exec, hook, kill, leader, relation_get, rests, says, server_processes},
     model::{A_UNIT, Model, SENTINEL_PORT, SERVER_PORT},
+    timing::{self, PLANNED_GAP},
     wire::Wire,
     writers::Writers,
 };
@@ -295,8 +296,7 @@ fn all_passwords_change_without_interrupting_writes() {
     }
     println!("changed within {:?}", started.elapsed());
     let gap = writers.longest_gap(started);
-    println!("writes paused for {gap:?}");
-    assert!(gap < Duration::from_secs(1), "{gap:?}");
+    timing::at_most("gap of writes", gap, PLANNED_GAP);
     model.delete_passwords();
     let after = model.settled(4, A_UNIT * 3);
     wait_until_old_revisions_are_removed(&model);

@@ -154,7 +154,7 @@ fn publish_hello(model: &Model, through: &Unit, sentinel: IpAddr, epoch: u64, pr
 
 #[test]
 fn forged_hellos_neither_empty_servers_nor_prevent_failover_nor_reveal_passwords() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     // These clients keep their connections. One that asks a Sentinel at the wrong moment is sent to the foreign server,
     // and has to check that itself.
     let writers = Writers::start(&model, &[Kind::Stays; 4]);
@@ -247,7 +247,7 @@ fn forged_hellos_neither_empty_servers_nor_prevent_failover_nor_reveal_passwords
 #[test]
 fn a_primary_is_replaced_after_all_clocks_were_set_back() {
     let server = AlteredServer::new();
-    let model = Model::with_server(Some(server.program()));
+    let model = Model::with_server(Some(server.program())).detecting();
     model.deploy(3, &[]);
     let primary = model.settled(3, A_UNIT * 3).primary;
     // This server is from no package, so nothing else than its version tells its vulnerabilities.

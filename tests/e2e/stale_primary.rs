@@ -123,14 +123,13 @@ fn isolate_without_hooks(model: &Model) -> StalePrimary {
 
 #[test]
 fn writes_of_an_isolated_primary_are_preserved_without_a_hook() {
-    let model = Model::new();
+    let model = Model::new().detecting();
     expect_preserved_without_a_hook(&model, Path::new("valkey-server"));
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn writes_of_an_isolated_primary_are_preserved_by_the_newest_valkey_too() {
-    let model = Model::with_newest();
+    let model = Model::with_newest().detecting();
     expect_preserved_without_a_hook(&model, &newest_valkey());
 }
 
@@ -209,7 +208,7 @@ fn expect_preserved_without_a_hook(model: &Model, program: &Path) {
 
 #[test]
 fn writes_of_an_isolated_primary_are_preserved_without_a_log_too() {
-    let model = Model::new();
+    let model = Model::new().detecting();
     model.deploy(3, &[("persistence", "rdb")]);
     model.settled(3, A_UNIT * 3);
     let StalePrimary { unit, keys, .. } = isolate_without_hooks(&model);
@@ -227,7 +226,7 @@ fn writes_of_an_isolated_primary_are_preserved_without_a_log_too() {
 
 #[test]
 fn without_lost_writes_no_data_set_is_preserved() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let settled = model.settled(3, A_UNIT);
     // Shorter than the detection time: the primary is fenced for a moment and continues.
     for replica in &settled.replicas {

@@ -26,6 +26,7 @@ use testkit::{
     programs::repository,
     python_charm,
     related::{deploy, given, wait_for_login},
+    timing::{self, PLANNED_GAP},
     wire::{Reply, Wire, info_field},
     writers::Writers,
 };
@@ -44,10 +45,6 @@ const ISSUED: Duration = A_UNIT.saturating_mul(3);
 
 /// Timeout of connections and replies.
 const ANSWER: Duration = Duration::from_secs(2);
-
-/// Longest interruption of writes while TLS is switched on. The change itself takes a server 3 ms, but servers and clients
-/// share two cores with the hooks of all units. A restart or a failover would take longer.
-const GAP: Duration = Duration::from_secs(2);
 
 /// A connection with TLS.
 pub type Secure = Wire<StreamOwned<ClientConnection, TcpStream>>;
@@ -201,8 +198,7 @@ fn clients_change_to_tls_and_back_without_a_restart_or_a_lost_write() {
     );
     let settled = model.settled(3, A_UNIT);
     let gap = writers.longest_gap(begun);
-    println!("longest gap of any client meanwhile: {gap:?}");
-    assert!(gap < GAP, "{gap:?}");
+    timing::at_most("gap of writes", gap, PLANNED_GAP);
     assert_eq!(server_processes(&model), processes);
 
     // A client stays connected while the certificate is renewed.
@@ -412,7 +408,7 @@ fn others_connect_with_tls(model: &Model) {
 
 #[test]
 fn units_change_to_tls_among_themselves_and_back_under_writes() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let processes = server_processes(&model);
     let writers = Writers::start_usual(&model);
     let change = |units: usize, tls: bool| {
@@ -420,8 +416,7 @@ fn units_change_to_tls_among_themselves_and_back_under_writes() {
         model.configure(&[("peer-tls", &tls.to_string())]);
         all_peers_use_tls(&model, units, tls);
         let gap = writers.longest_gap(begun);
-        println!("longest gap of any client meanwhile: {gap:?}");
-        assert!(gap < GAP, "{gap:?}");
+        timing::at_most("gap of writes", gap, PLANNED_GAP);
     };
     change(3, true);
     assert_eq!(server_processes(&model), processes);
@@ -674,8 +669,11 @@ fn connections_stay_open_and_writes_go_on_while_certificates_change() {
             let during = pairs.filter(|pair| pair[1] > begun && pair[0] < ended);
             // Nobody has a connection with TLS before it is switched on.
             if let Some(gap) = during.map(|pair| pair[1] - pair[0]).max() {
-                println!("{what}: writes {connection} paused for {gap:?}");
-                assert!(gap < GAP, "{what}: {connection}: {gap:?}");
+                timing::at_most(
+                    &format!("{what}: gap of writes {connection}"),
+                    gap,
+                    PLANNED_GAP,
+                );
             }
         }
     }

@@ -25,7 +25,6 @@ fn failover_drill(model: &Model, writers: &Writers) {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn replicas_that_follow_the_wrong_server_are_corrected() {
     let model = Model::deployed(3);
     let settled = model.settled(3, A_UNIT);
@@ -57,9 +56,8 @@ fn replicas_that_follow_the_wrong_server_are_corrected() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn sentinels_without_a_monitor_are_configured_again() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     let before = model.settled(3, A_UNIT);
     for unit in model.units() {
@@ -106,9 +104,8 @@ fn sentinels_without_a_monitor_are_configured_again() {
 }
 
 #[test]
-#[ignore = "the simulation and other tests cover most of it: run `scripts/test --all`"]
 fn switchovers_right_after_a_failover_work() {
-    let model = Model::deployed(3);
+    let model = Model::new().detecting().with_units(3);
     let writers = Writers::start_usual(&model);
     failover_drill(&model, &writers);
     // `SENTINEL FAILOVER` would refuse silently for twice the failover timeout.

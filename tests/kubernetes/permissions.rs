@@ -138,10 +138,10 @@ async fn an_unreachable_api_server_blocks_nothing_and_is_used_once_it_is_back() 
         namespace.proxy.set(state);
         let began = Instant::now();
         refused(&namespace, "cannot reach the Kubernetes API").await;
-        assert!(
-            began.elapsed() < API_CONNECT_TIMEOUT + API_CALL_TIMEOUT,
-            "{:?}",
-            began.elapsed()
+        testkit::timing::at_most(
+            "giving up",
+            began.elapsed(),
+            API_CONNECT_TIMEOUT + API_CALL_TIMEOUT,
         );
     }
     namespace.proxy.set(State::Up);

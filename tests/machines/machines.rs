@@ -111,7 +111,7 @@ impl Machines {
 
     /// Makes an empty model whose units get machines.
     pub fn model(&self, charm: PathBuf) -> Model {
-        let model = Model::on_machines(self.juju_local(), &self.state(), charm);
+        let model = Model::on_machines(self.juju_local(), &self.state(), charm).detecting();
         model.handle(&[
             "setting",
             &format!("machine-driver={}", self.driver().display()),

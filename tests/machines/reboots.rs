@@ -6,11 +6,12 @@ use std::{
 };
 
 use crate::world::{IN_FLIGHT, WITHOUT_JUJU, World, service_of};
-use testkit::{model::Unit, oracles};
+use testkit::{
+    model::Unit,
+    oracles,
+    timing::{self, PLANNED_GAP},
+};
 
-/// Longest that writes may pause for a switchover when the primary's machine shuts down; detection alone would take
-/// five seconds.
-const SWITCHOVER_GAP: Duration = Duration::from_secs(3);
 /// Longest until a replica that started without Juju can be promoted, on a busy machine.
 const PROMOTABLE: Duration = Duration::from_secs(40);
 
@@ -24,12 +25,7 @@ fn the_primary_switches_over_before_its_machine_reboots() {
         world.wait_for_role(&primary, WITHOUT_JUJU);
         world.writers().flowing(&world.model);
         let gap = world.writers().longest_gap(started);
-        println!("writes paused for {gap:?}");
-        assert!(
-            gap < SWITCHOVER_GAP,
-            "{gap:?}{}",
-            world.journal(&primary.name)
-        );
+        timing::at_most("gap of writes", gap, PLANNED_GAP);
         // It is a replica again, from its saved data, and promotable although no hook has run.
         let now = &oracles::primaries(&world.model)[..];
         assert!(now.len() == 1 && now[0].name != primary.name, "{now:?}");

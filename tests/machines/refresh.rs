@@ -1,9 +1,6 @@
 //! Refreshes on machines: systemd's services restart one after another under continuous writes.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Instant};
 
 use crate::{
     machines::Machines,
@@ -15,11 +12,9 @@ use testkit::{
     oracles,
     programs::newest_valkey,
     rolling::{self, Story, WHOLE_COPY, all_run, newest_version},
+    timing::{self, PLANNED_GAP},
     wire::info_field,
 };
-
-/// Longest that writes may pause during a rolling restart; detection alone would take five seconds.
-const SWITCHOVER_GAP: Duration = Duration::from_secs(3);
 
 /// Rebuilds the package: the version stays the same, the file differs.
 const REBUILD: &str = "
@@ -147,7 +142,7 @@ fn a_rebuilt_package_of_the_same_version_causes_a_rolling_restart() {
     let gap = world.writers().longest_gap(started);
     println!("{:?}; writes paused for {gap:?}", story.order());
     story.expect_rolled(3, &primary.name);
-    assert!(gap < SWITCHOVER_GAP, "{gap:?}");
+    timing::at_most("gap of writes", gap, PLANNED_GAP);
     // The new file runs everywhere, and the charm does not take it for a new one again.
     let now = processes(&world);
     for ((unit, service), process) in &now {
@@ -196,7 +191,7 @@ fn an_upgrade_from_a_resource_causes_a_rolling_restart_and_loses_nothing() {
     );
     story.expect_rolled(3, &primary.name);
     assert!(story.restarts.iter().all(|it| it.version == newest));
-    assert!(gap < SWITCHOVER_GAP, "{gap:?}");
+    timing::at_most("gap of writes", gap, PLANNED_GAP);
     for unit in world.model.units() {
         world.expect_services(&unit.name);
     }

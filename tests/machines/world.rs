@@ -12,6 +12,7 @@ use crate::machines::{Hold, Machines};
 use testkit::{
     model::{A_UNIT, Model, Unit, number},
     oracles::{self, Settled},
+    server_log,
     wire::info_field,
     writers::{Verdict, Writers},
 };
@@ -79,9 +80,15 @@ impl World {
     pub fn verify(&mut self, primary: &Unit) -> Verdict {
         let writers = self.writers.take().expect("the writers are running");
         let verdict = writers.verify(&self.model, primary.address);
+        for unit in self.model.units() {
+            let server = service_of(&unit.name, "server");
+            let log = format!("journalctl --no-pager --output=cat --unit={server}");
+            server_log::expect_clean(&unit.name, &self.machines.on(&unit.name, &log));
+        }
         println!(
             "{} writes acknowledged, {} lost",
-            verdict.acknowledged, verdict.lost
+            verdict.acknowledged.len(),
+            verdict.lost.len()
         );
         verdict
     }

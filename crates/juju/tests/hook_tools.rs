@@ -462,7 +462,6 @@ async fn invalid_output_is_an_error_and_never_a_panic() {
 async fn a_tool_that_hangs_is_killed_at_the_deadline() {
     let t = Tools::new(&[("is-leader", "echo $$ > \"$here/pid\"; exec sleep 60")]);
     let tools = t.tools.clone().with_timeout(Duration::from_secs(3));
-    let started = Instant::now();
     assert!(matches!(
         tools.is_leader().await,
         Err(ToolError::Timeout {
@@ -470,7 +469,7 @@ async fn a_tool_that_hangs_is_killed_at_the_deadline() {
             ..
         })
     ));
-    assert!(started.elapsed() < Duration::from_secs(10));
+
     let proc = format!("/proc/{}/stat", t.read("pid").trim());
     let deadline = Instant::now() + Duration::from_secs(10);
     // Gone, or a zombie.

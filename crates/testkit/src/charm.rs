@@ -24,6 +24,7 @@ fn lay_out(kind: &str) -> io::Result<PathBuf> {
     let source = crate::programs::repository();
     let binary = crate::programs::charm();
     let parent = crate::programs::shared();
+    fs::create_dir_all(&parent)?;
     remove_stale(&parent)?;
     let folder = parent.join(format!("charm-{}-{kind}", process::id()));
     fs::create_dir_all(folder.join("bin"))?;

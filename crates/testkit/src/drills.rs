@@ -15,13 +15,8 @@ use super::{
     wire::Wire,
 };
 
-/// Time limit for a failover: detection (5 s), election, and a reserve for two cores that run several tests.
+/// Deadline for a failover. It is many times the detection time, but ends before that of tests without failures.
 pub const FAILOVER: Duration = Duration::from_secs(25);
-
-/// Longest interruption of writes during a switchover.
-///
-/// This is far more than on an idle machine, because the tests share two cores and run debug builds.
-pub const SWITCHOVER_GAP: Duration = Duration::from_secs(3);
 
 /// Number of acknowledged writes that a crash may lose, because the replicas had not received them yet.
 pub const IN_FLIGHT: usize = 8;
@@ -57,6 +52,16 @@ impl Model {
             self.describe()
         );
         ended
+    }
+
+    /// Kills all units, and then starts them again.
+    pub fn lose_power(&self) {
+        let units = self.units();
+        for event in ["kill", "reboot"] {
+            for unit in &units {
+                self.handle(&[event, &unit.name]);
+            }
+        }
     }
 
     /// Returns the id of a unit's storage.

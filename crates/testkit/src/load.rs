@@ -312,10 +312,7 @@ fn connect(server: IpAddr, password: &str) -> io::Result<Wire> {
 }
 
 fn refusal(replies: &[Reply]) -> Option<&str> {
-    replies.iter().find_map(|reply| match reply {
-        Reply::Refused(why) => Some(why.as_str()),
-        other => refusal(other.list()),
-    })
+    replies.iter().find_map(Reply::refusal)
 }
 
 fn key(number: usize) -> String {

@@ -7,6 +7,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     os::unix::fs::PermissionsExt,
+    panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
     process::{Command, ExitStatus, Stdio},
     sync::OnceLock,
@@ -20,8 +21,9 @@ use tempfile::TempDir;
 use super::{
     charm,
     names::PodNames,
-    oracles,
+    oracles, server_log,
     slots::Slot,
+    timing,
     wire::{Reply, Wire, info_field},
 };
 
@@ -39,6 +41,11 @@ const COMMAND: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 /// Timeout for an answer of a server or Sentinel.
 const ANSWER: Duration = Duration::from_secs(2);
+
+/// The option that says how long a primary may be silent.
+const DETECTION: &str = "failure-detection-seconds";
+/// Its value for tests that are not about detection, so that a busy machine causes no failover and no write fence.
+const PATIENT: &str = "30";
 
 /// Time limit for adding or removing one unit. It is generous, because the tests share two cores.
 pub const A_UNIT: Duration = Duration::from_secs(60);
@@ -115,20 +122,17 @@ pub struct Model {
     passwords: OnceLock<Passwords>,
     /// Kubernetes namespace, if units are pods.
     namespace: Option<String>,
+    /// Whether deployments keep the charm's own detection time.
+    detects: bool,
+    /// Whether the test damages files, so that servers log errors when they load them.
+    has_damaged_files: bool,
     _slot: Option<Slot>,
 }
 
 impl Model {
-    /// Creates an empty model that uses the system's Valkey.
+    /// Creates an empty model that uses the Valkey at `VALKEY_SERVER`, or the system's.
     pub fn new() -> Self {
-        Self::with_server(None)
-    }
-
-    /// Creates an empty model that uses the system's Valkey, and runs while no other model does.
-    ///
-    /// Such a test belongs in a module `alone`, which `scripts/test` runs after all other tests.
-    pub fn alone() -> Self {
-        Self::local(Slot::take_all(), None)
+        Self::with_server(env::var_os("VALKEY_SERVER").map(PathBuf::from))
     }
 
     /// Creates an empty model that uses the newest Valkey, which `scripts/valkey-newest` downloads.
@@ -138,18 +142,14 @@ impl Model {
 
     /// Creates an empty model that uses the given valkey-server, or the system's.
     pub fn with_server(server: Option<PathBuf>) -> Self {
-        Self::local(Slot::take(), server)
-    }
-
-    /// Creates an empty model whose units are processes on this machine.
-    fn local(slot: Slot, server: Option<PathBuf>) -> Self {
         // Units in network namespaces have no loopback address, so the charm would use the systemd of this machine.
         let mut environment = vec!["VALKEY_OPERATOR_WORKLOAD=process".to_owned()];
         environment
             .extend(server.map(|server| format!("VALKEY_OPERATOR_SERVER={}", server.display())));
         let program = crate::programs::juju_local();
-        let charm = charm::folder().to_owned();
-        Self::with_slot(Some(slot), program, &env::temp_dir(), charm, environment)
+        let charm =
+            env::var_os("TEST_CHARM").map_or_else(|| charm::folder().to_owned(), PathBuf::from);
+        Self::placed(program, &env::temp_dir(), charm, environment)
     }
 
     /// Creates an empty model with the given `juju-local` program and a state directory below `place`.
@@ -202,6 +202,8 @@ impl Model {
             environment,
             passwords: OnceLock::new(),
             namespace: None,
+            detects: timing::is_tier(),
+            has_damaged_files: false,
             _slot: slot,
         }
     }
@@ -227,12 +229,38 @@ impl Model {
         self.charm = charm;
     }
 
+    /// Keeps the charm's own detection time, for a test in which a silent unit has to be noticed.
+    ///
+    /// A stall of the machine can then cause a failover, so the tiers of continuous integration have no such test.
+    #[must_use]
+    pub fn detecting(mut self) -> Self {
+        let tier = env::var("TEST_TIER").unwrap_or_default();
+        assert!(
+            !["smoke", "e2e"].contains(&tier.as_str()),
+            "this test depends on the machine's speed: move it to the tier `faults` in tests/tiers.toml"
+        );
+        self.detects = true;
+        self
+    }
+
+    /// Lets servers log errors while they load their files, for a test that damages them.
+    #[must_use]
+    pub fn with_damaged_files(mut self) -> Self {
+        self.has_damaged_files = true;
+        self
+    }
+
     /// Creates a model, deploys `units` units and waits until they have settled.
     pub fn deployed(units: usize) -> Self {
-        let model = Self::new();
-        model.deploy(units, &[]);
-        model.settled(units, A_UNIT * u32::try_from(units).unwrap_or(1));
-        model
+        Self::new().with_units(units)
+    }
+
+    /// Deploys `units` units and waits until they have settled.
+    #[must_use]
+    pub fn with_units(self, units: usize) -> Self {
+        self.deploy(units, &[]);
+        self.settled(units, A_UNIT * u32::try_from(units).unwrap_or(1));
+        self
     }
 
     /// Deploys `units` units with options. Does not wait for them.
@@ -270,7 +298,9 @@ impl Model {
         for variable in &self.environment {
             arguments.extend(["--env".to_owned(), variable.clone()]);
         }
-        for (option, value) in options {
+        let is_set = self.detects || options.iter().any(|(option, _)| *option == DETECTION);
+        let patient = (!is_set).then_some(&(DETECTION, PATIENT));
+        for (option, value) in options.iter().chain(patient) {
             arguments.extend(["--config".to_owned(), format!("{option}={value}")]);
         }
         arguments.extend(more.iter().map(|&argument| argument.to_owned()));
@@ -584,8 +614,19 @@ impl Model {
     }
 }
 
-impl Drop for Model {
-    fn drop(&mut self) {
+impl Model {
+    /// Asserts that no server has logged an error while it loaded its files.
+    fn expect_clean_loads(&self) {
+        for (place, log) in [("agents", "valkey/logs/server.log"), ("pods", "valkey.log")] {
+            let units = fs::read_dir(self.state().join(place))
+                .into_iter()
+                .flatten()
+                .flatten();
+            units.for_each(|unit| server_log::expect_clean_file(&unit.path().join(log)));
+        }
+    }
+
+    fn destroy(&mut self) {
         if env::var_os("E2E_KEEP").is_some() {
             self.state.disable_cleanup(true);
             eprintln!("kept: juju-local --state {}", self.state.path().display());
@@ -600,6 +641,19 @@ impl Drop for Model {
             Ok(printed) if printed.status.success() => {}
             Ok(printed) => eprintln!("cannot destroy the model: {}", printed.stderr),
             Err(error) => eprintln!("cannot destroy the model: {error}"),
+        }
+    }
+}
+
+impl Drop for Model {
+    fn drop(&mut self) {
+        let checks = !thread::panicking() && !self.has_damaged_files;
+        // The logs go with the model, and the model has to go even if they have errors.
+        let checked =
+            checks.then(|| panic::catch_unwind(AssertUnwindSafe(|| self.expect_clean_loads())));
+        self.destroy();
+        if let Some(Err(failure)) = checked {
+            panic::resume_unwind(failure);
         }
     }
 }

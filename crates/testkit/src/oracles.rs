@@ -206,19 +206,11 @@ fn expect_members<'a>(
 
 /// Returns the units whose servers report themselves as the primary. Unreachable units are left out.
 pub fn primaries(model: &Model) -> Vec<Unit> {
-    let role = |unit: &Unit| {
-        model
-            .server(unit.address)
-            .and_then(|mut wire| wire.call(&["ROLE"]))
-            .ok()
+    let is_primary = |unit: &Unit| {
+        let wire = model.server(unit.address);
+        wire.and_then(|mut wire| wire.is_primary()).unwrap_or(false)
     };
-    let is_primary =
-        |reply: Reply| reply.list().first().and_then(Reply::text).as_deref() == Some("master");
-    model
-        .units()
-        .into_iter()
-        .filter(|unit| role(unit).is_some_and(is_primary))
-        .collect()
+    model.units().into_iter().filter(is_primary).collect()
 }
 
 /// Returns a setting of a unit's server.

@@ -1,9 +1,8 @@
 //! Paths of the programs under test and of shared directories.
 
 use std::{
-    env, fs,
+    env,
     path::{Path, PathBuf},
-    process::Command,
     sync::OnceLock,
 };
 
@@ -47,72 +46,23 @@ pub fn shared() -> PathBuf {
     target().join("tmp")
 }
 
-/// Builds the programs of the repository once and returns the path of program `name`.
-///
-/// This is necessary because cargo builds only the programs of a test's own package for it. `scripts/test` builds them
-/// itself, and says so with `PROGRAMS_ARE_BUILT`.
+/// Returns the path of a program of the repository: in the directory `TEST_PROGRAMS`, or beside this test.
 fn program(name: &str) -> PathBuf {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    let folder = BUILT.get_or_init(|| {
-        let folder = built();
-        if env::var_os("PROGRAMS_ARE_BUILT").is_some() {
-            return folder;
-        }
-        let profile = match folder.file_name().and_then(|name| name.to_str()) {
-            Some("debug") | None => "dev",
-            Some(other) => other,
-        };
-        let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let mut command = Command::new(cargo);
-        // What cargo tells a test about its package would make it build dependencies again that look at these variables.
-        for (name, _) in env::vars_os() {
-            let name = name.to_string_lossy();
-            if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
-                command.env_remove(&*name);
-            }
-        }
-        let status = command
-            .current_dir(repository())
-            .args(["build", "--locked", "--quiet", "--profile", profile])
-            .args(["--package", "valkey-operator", "--package", "juju-local"])
-            .args(["--bins", "--target-dir"])
-            .arg(target())
-            .status()
-            .expect("cargo runs");
-        assert!(status.success(), "cannot build the programs under test");
-        folder
-    });
-    folder.join(name)
+    let folder = env::var_os("TEST_PROGRAMS").map_or_else(built, PathBuf::from);
+    let path = folder.join(name);
+    // Cargo builds only the programs of a test's own package for it.
+    assert!(
+        path.exists(),
+        "cannot test without {}: run this test through scripts/test, which builds it",
+        path.display()
+    );
+    path
 }
 
-/// Returns the path of the charm's program without its symbols. They are much of its size, and tests copy it
-/// for each unit.
+/// Returns the path of the charm's program.
 #[must_use]
 pub fn charm() -> PathBuf {
-    static STRIPPED: OnceLock<PathBuf> = OnceLock::new();
-    let strip = || {
-        let folder = built().join("stripped");
-        fs::create_dir_all(&folder).expect("cannot create a directory below `target`");
-        // Other test programs may use the result, or do the same.
-        let (own, path) = (
-            folder.join(std::process::id().to_string()),
-            folder.join("valkey-operator"),
-        );
-        let mut command = Command::new("strip");
-        command
-            .args(["--strip-all", "-o"])
-            .arg(&own)
-            .arg(program("valkey-operator"));
-        assert!(
-            command
-                .status()
-                .expect("strip comes with the linker")
-                .success()
-        );
-        fs::rename(own, &path).expect("cannot replace the stripped program");
-        path
-    };
-    STRIPPED.get_or_init(strip).clone()
+    program("valkey-operator")
 }
 
 /// Returns the path of `juju-local`.
@@ -125,6 +75,10 @@ pub fn juju_local() -> PathBuf {
 /// overrides it.
 fn fetched(variable: &str, below_target: &str, script: &str) -> PathBuf {
     let path = env::var_os(variable).map_or_else(|| target().join(below_target), PathBuf::from);
+    present(path, script)
+}
+
+fn present(path: PathBuf, script: &str) -> PathBuf {
     assert!(
         path.exists(),
         "cannot test without {}: run scripts/{script}",
@@ -155,4 +109,15 @@ pub fn newest_valkey() -> PathBuf {
 #[must_use]
 pub fn pebble() -> PathBuf {
     fetched("PEBBLE_PROGRAM", "pebble/pebble", "pebble")
+}
+
+/// Returns the archive for machines of a released commit.
+///
+/// # Panics
+///
+/// If it was not built. A test that needs it must not pass without it.
+#[must_use]
+pub fn released(commit: &str) -> PathBuf {
+    let path = target().join(format!("released/{commit}.charm"));
+    present(path, &format!("released {commit}"))
 }

@@ -4,10 +4,9 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    sync::Mutex,
 };
 
-use crate::programs::shared;
+use crate::{programs::shared, slots::Slot};
 
 /// A charm with its libraries, ready to deploy.
 #[derive(Debug, Clone)]
@@ -25,8 +24,7 @@ pub struct PythonCharm {
 /// Without `python3` from 3.10 on with pip or venv, or if the libraries cannot be installed.
 #[must_use]
 pub fn prepare(source: &Path, libraries: &[&str]) -> PythonCharm {
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _alone = ONE_AT_A_TIME.lock();
+    let _alone = Slot::named("python-charms");
     let interpreter = run(
         "python3",
         &[

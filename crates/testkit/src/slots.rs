@@ -12,51 +12,34 @@ use rustix::fs::{FlockOperation, flock};
 /// machines have two cores.
 const SLOTS: usize = 4;
 
-/// Time limit for waiting for a slot. It is longer than a run of all end-to-end tests.
+/// Time limit for waiting for a slot or a lock. It is longer than a run of all end-to-end tests.
 const WAIT: Duration = Duration::from_secs(45 * 60);
 
-/// Permission to run one model. It is released when this is dropped or the process exits.
+/// Permission to run one model, or to do something alone. It is released when this is dropped or the process exits.
 #[derive(Debug)]
-pub struct Slot(#[allow(dead_code, reason = "held for their locks")] [File; 2]);
-
-/// Whoever wants to run alone holds this lock exclusively while it waits, so that no other model starts.
-const DOOR: &str = "door";
-
-/// Every model that runs holds this lock: shared, or exclusively to run alone.
-const RUNNING: &str = "running";
+pub struct Slot(#[allow(dead_code, reason = "held for its lock")] File);
 
 impl Slot {
     /// Waits for a free slot.
     pub fn take() -> Self {
-        wait(|| {
-            let _open = lock(DOOR, FlockOperation::NonBlockingLockShared)?;
-            let running = lock(RUNNING, FlockOperation::NonBlockingLockShared)?;
-            let slot = (0..SLOTS).find_map(|number| {
-                lock(
-                    &number.to_string(),
-                    FlockOperation::NonBlockingLockExclusive,
-                )
-            })?;
-            Some(Self([running, slot]))
-        })
+        wait(|| (0..SLOTS).find_map(|number| lock(&number.to_string())))
     }
 
-    /// Waits until no other model runs, and keeps others from starting. For tests that use the whole machine.
-    pub fn take_all() -> Self {
-        let door = wait(|| lock(DOOR, FlockOperation::NonBlockingLockExclusive));
-        let running = wait(|| lock(RUNNING, FlockOperation::NonBlockingLockExclusive));
-        Self([running, door])
+    /// Waits until no other test holds the lock of this name.
+    pub fn named(name: &str) -> Self {
+        wait(|| lock(name))
     }
 }
 
-fn lock(name: &str, operation: FlockOperation) -> Option<File> {
+fn lock(name: &str) -> Option<Slot> {
     let folder = crate::programs::shared().join("slots");
     fs::create_dir_all(&folder).expect("cannot create the directory of the slots");
     let file = File::create(folder.join(name)).expect("cannot open a slot");
-    flock(&file, operation).ok().map(|()| file)
+    let locked = flock(&file, FlockOperation::NonBlockingLockExclusive);
+    locked.ok().map(|()| Slot(file))
 }
 
-fn wait<T>(mut ask: impl FnMut() -> Option<T>) -> T {
+fn wait(mut ask: impl FnMut() -> Option<Slot>) -> Slot {
     let deadline = Instant::now() + WAIT;
     loop {
         if let Some(given) = ask() {

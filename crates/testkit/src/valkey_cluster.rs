@@ -5,6 +5,7 @@
     reason = "each test program uses only a part of this module"
 )]
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -490,6 +491,11 @@ impl Cluster {
             self.try_sentinel(index)
         })
         .await
+    }
+
+    /// Returns the IP address of a node that has no host name.
+    pub fn address(&self, index: usize) -> IpAddr {
+        self.nodes[index].server.host().parse().expect("an address")
     }
 
     /// Returns the addresses of all Sentinels.

@@ -43,6 +43,14 @@ impl Reply {
         }
     }
 
+    /// Returns the error in a reply, also inside of an array such as the result of a transaction.
+    pub fn refusal(&self) -> Option<&str> {
+        match self {
+            Self::Refused(why) => Some(why),
+            other => other.list().iter().find_map(Self::refusal),
+        }
+    }
+
     /// Returns the value of `name` in a flat array of names and values.
     pub fn field(&self, name: &str) -> Option<String> {
         self.list()
@@ -125,6 +133,12 @@ impl<S: Read + Write> Wire<S> {
     pub fn call(&mut self, command: &[&str]) -> io::Result<Reply> {
         self.send(command)?;
         self.receive()
+    }
+
+    /// Returns whether the server reports itself as the primary.
+    pub fn is_primary(&mut self) -> io::Result<bool> {
+        let role = self.call(&["ROLE"])?;
+        Ok(role.list().first().and_then(Reply::text).as_deref() == Some("master"))
     }
 
     /// Sends a command without waiting for its reply.

@@ -19,4 +19,3 @@ mod stopping;
 mod switchover;
 mod switchover_trouble;
 mod timers;
-mod writers;

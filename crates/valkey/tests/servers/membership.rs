@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use valkey::Endpoint;
 use valkey::membership::{Membership, MembershipError, Unproven, announce, prune, safe_to_reset};
 
+use testkit::timing::at_most;
 use testkit::valkey_cluster::{Cluster, eventually};
 
 fn membership(cluster: &Cluster, members: &[usize]) -> Membership {
@@ -63,9 +64,12 @@ async fn a_joining_sentinel_is_introduced_and_a_departed_one_is_pruned() {
     let report = announce(&endpoint, &all, &cluster.credentials)
         .await
         .unwrap();
-    println!("all Sentinels list the new one after {:?}", start.elapsed());
+    at_most(
+        "all Sentinels list the new one",
+        start.elapsed(),
+        Duration::from_secs(5),
+    );
     assert_eq!((report.settled.len(), report.skipped.len()), (4, 0));
-    assert!(start.elapsed() < Duration::from_secs(5));
 
     // A second call resets nothing, because there is no stale entry.
     let start = Instant::now();
@@ -89,16 +93,12 @@ async fn a_joining_sentinel_is_introduced_and_a_departed_one_is_pruned() {
     let report = prune(&rest, &cluster.credentials, &mut Unproven::default())
         .await
         .unwrap();
-    println!(
-        "a departed member is pruned from three Sentinels after {:?}",
-        start.elapsed()
+    at_most(
+        "three Sentinels are pruned",
+        start.elapsed(),
+        Duration::from_secs(30),
     );
     assert_eq!((report.reset.len(), report.settled.len()), (3, 3));
-    assert!(
-        start.elapsed() < Duration::from_secs(30),
-        "{:?}",
-        start.elapsed()
-    );
     for index in 0..3 {
         let (replicas, peers) = view(&cluster, index).await;
         assert_eq!(replicas, rest.replicas);

@@ -321,11 +321,7 @@ async fn an_unresponsive_resolver_delays_the_charm_for_one_timeout() {
                 "{refused}"
             );
         }
-        assert!(
-            start.elapsed() < CONNECT_TIMEOUT * 2,
-            "{:?}",
-            start.elapsed()
-        );
+        testkit::timing::at_most("giving up", start.elapsed(), CONNECT_TIMEOUT * 2);
     }
     // However many connections are attempted, one name needs only one thread.
     assert!(

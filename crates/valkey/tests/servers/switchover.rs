@@ -1,13 +1,14 @@
 //! Switchovers under continuous writes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use valkey::limits::SWITCHOVER_BEHIND_BYTES;
 use valkey::switchover::{SwitchoverPath, SwitchoverPlan, SwitchoverRecord, switch_over};
 use valkey::{Endpoint, Role};
 
-use crate::writers::Writers;
+use testkit::timing;
 use testkit::valkey_cluster::{Cluster, eventually};
+use testkit::writers::Writers;
 
 pub fn plan(cluster: &Cluster, from: usize, to: usize) -> SwitchoverPlan {
     let others = (0..cluster.nodes.len())
@@ -86,15 +87,15 @@ async fn twenty_switchovers_lose_no_write_and_interrupt_writes_only_briefly() {
             .await
             .unwrap();
     }
-    let writers = Writers::start(&cluster, 6);
+    let writers = Writers::on_cluster(&cluster, 6);
     wait_for_writes(&writers).await;
     let mut gaps = Vec::new();
     let mut totals = Vec::new();
     let mut primary = 0;
     for round in 0..20 {
         let target = (primary + 1 + round % 2) % 3;
-        writers.mark();
-        let start = std::time::Instant::now();
+        let marked = Instant::now();
+        let start = Instant::now();
         let record = switch_over(&plan(&cluster, primary, target), &cluster.credentials)
             .await
             .unwrap_or_else(|err| panic!("round {round}: {err}"));
@@ -102,25 +103,27 @@ async fn twenty_switchovers_lose_no_write_and_interrupt_writes_only_briefly() {
         assert_eq!(record.path, SwitchoverPath::ServerFailover, "{record:?}");
         assert_all_notified(&record, 3);
         wait_for_writes(&writers).await;
-        gaps.push(writers.gap());
+        gaps.push(writers.longest_gap(marked));
         primary = target;
         assert_settled_on(&cluster, primary).await;
     }
-    let (all, lost) = writers.lost_on(&cluster, primary).await;
+    writers
+        .verify_cluster(&cluster, primary)
+        .expect_nothing_lost();
     gaps.sort();
     totals.sort();
     println!(
-        "20 switchovers: gap median {:?} max {:?}; whole call median {:?} max {:?}; {lost} of {all} writes lost",
+        "20 switchovers: gap median {:?} max {:?}; whole call median {:?} max {:?}",
         gaps[10], gaps[19], totals[10], totals[19]
     );
-    assert_eq!(lost, 0);
-    assert!(gaps[10] <= Duration::from_millis(250), "{gaps:?}");
+
+    timing::at_most("median gap of writes", gaps[10], timing::MEDIAN_SWITCHOVER);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_slow_down_but_go_on_while_the_target_catches_up() {
     let cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 2);
+    let writers = Writers::on_cluster(&cluster, 2);
     let target = cluster.server(1).await;
     // It answers, but applies nothing.
     target
@@ -155,7 +158,7 @@ async fn writes_slow_down_but_go_on_while_the_target_catches_up() {
     });
     assert_all_notified(&record.unwrap(), 3);
     wait_for_writes(&writers).await;
-    assert_eq!(writers.lost_on(&cluster, 1).await.1, 0);
+    writers.verify_cluster(&cluster, 1).expect_nothing_lost();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,9 +11,11 @@ use valkey::switchover::{
 use valkey::{Endpoint, Role};
 
 use crate::switchover::{assert_all_notified, assert_settled_on, plan, wait_for_writes};
-use crate::writers::Writers;
+
 use testkit::drills::IN_FLIGHT;
+use testkit::timing;
 use testkit::valkey_cluster::{Cluster, eventually};
+use testkit::writers::Writers;
 
 /// Asserts that the old primary is still active: it accepts writes, and all Sentinels name it.
 async fn assert_still_active(cluster: &Cluster, primary: usize, writers: &Writers) {
@@ -34,13 +36,13 @@ async fn a_switchover_pauses_writes_if_the_server_refuses_failover() {
             .await
             .unwrap();
     }
-    let writers = Writers::start(&cluster, 4);
+    let writers = Writers::on_cluster(&cluster, 4);
     wait_for_writes(&writers).await;
     let mut gaps = Vec::new();
     let mut primary = 0;
     for round in 0..5 {
         let target = (primary + 1 + round % 2) % 3;
-        writers.mark();
+        let marked = Instant::now();
         let record = switch_over(&plan(&cluster, primary, target), &cluster.credentials)
             .await
             .unwrap();
@@ -53,23 +55,24 @@ async fn a_switchover_pauses_writes_if_the_server_refuses_failover() {
         );
         assert_all_notified(&record, 3);
         wait_for_writes(&writers).await;
-        gaps.push(writers.gap());
+        gaps.push(writers.longest_gap(marked));
         primary = target;
         assert_settled_on(&cluster, primary).await;
     }
     gaps.sort();
-    let (all, lost) = writers.lost_on(&cluster, primary).await;
+    writers
+        .verify_cluster(&cluster, primary)
+        .expect_nothing_lost();
     println!(
-        "5 switchovers by pausing writes: gap median {:?} max {:?}; {lost} of {all} lost",
+        "5 switchovers by pausing writes: gap median {:?} max {:?}",
         gaps[2], gaps[4]
     );
-    assert_eq!(lost, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unsafe_switchover_is_refused_before_anything_changes() {
     let mut cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 1);
+    let writers = Writers::on_cluster(&cluster, 1);
     let credentials = cluster.credentials.clone();
     let refused = |error: SwitchoverError, part: &str| {
         assert!(
@@ -136,8 +139,7 @@ async fn an_unsafe_switchover_is_refused_before_anything_changes() {
         },
     )
     .await;
-    let (_, lost) = writers.lost_on(&cluster, 1).await;
-    assert_eq!(lost, 0);
+    writers.verify_cluster(&cluster, 1).expect_nothing_lost();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,9 +173,9 @@ async fn a_switchover_skips_epochs_that_are_in_use() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_primary_is_replaced_by_the_best_replica() {
     let mut cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 4);
+    let writers = Writers::on_cluster(&cluster, 4);
     wait_for_writes(&writers).await;
-    writers.mark();
+    let marked = Instant::now();
     cluster.nodes[0].server_process.as_mut().unwrap().kill();
     let start = Instant::now();
     let (record, best) = match promoted(&cluster, 1).await {
@@ -187,18 +189,18 @@ async fn a_dead_primary_is_replaced_by_the_best_replica() {
     assert_eq!(record.path, SwitchoverPath::Promotion);
     assert_eq!(record.tally.notified.len(), 3);
     wait_for_writes(&writers).await;
-    println!("gap {:?}", writers.gap());
+    println!("gap {:?}", writers.longest_gap(marked));
     cluster.nodes[0].server_process = None;
     assert_settled_on(&cluster, best).await;
-    let (all, lost) = writers.lost_on(&cluster, best).await;
-    println!("{lost} of {all} lost");
-    assert!(lost <= IN_FLIGHT, "{lost} of {all} lost");
+    writers
+        .verify_cluster(&cluster, best)
+        .expect_lost_at_most(IN_FLIGHT);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinels_are_notified_of_an_incomplete_switchover_later() {
     let cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 2);
+    let writers = Writers::on_cluster(&cluster, 2);
     wait_for_writes(&writers).await;
     let from = cluster.server(0).await;
     from.failover_to(&cluster.nodes[2].server, Duration::from_secs(2))
@@ -232,7 +234,7 @@ async fn sentinels_are_notified_of_an_incomplete_switchover_later() {
     cluster.server(1).await.replicaof(Some(new)).await.unwrap();
     wait_for_writes(&writers).await;
     assert_settled_on(&cluster, 2).await;
-    assert_eq!(writers.lost_on(&cluster, 2).await.1, 0);
+    writers.verify_cluster(&cluster, 2).expect_nothing_lost();
 }
 
 async fn promoted(cluster: &Cluster, target: usize) -> Result<SwitchoverRecord, SwitchoverError> {
@@ -292,7 +294,7 @@ async fn recover(cluster: &Cluster, writers: &Writers) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_that_is_interrupted_at_any_time_loses_no_write() {
     let cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 3);
+    let writers = Writers::on_cluster(&cluster, 3);
     wait_for_writes(&writers).await;
     let mut primary = 0;
     let mut moved = 0;
@@ -308,14 +310,15 @@ async fn a_switchover_that_is_interrupted_at_any_time_loses_no_write() {
         primary = now;
     }
     println!("{moved} of 12 interrupted switchovers had changed the primary");
-    let (all, lost) = writers.lost_on(&cluster, primary).await;
-    assert_eq!(lost, 0, "of {all}");
+    writers
+        .verify_cluster(&cluster, primary)
+        .expect_nothing_lost();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_target_that_freezes_at_any_time_causes_no_lost_write() {
     let cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 3);
+    let writers = Writers::on_cluster(&cluster, 3);
     wait_for_writes(&writers).await;
     let mut primary = 0;
     let mut outcomes = Vec::new();
@@ -340,14 +343,15 @@ async fn a_target_that_freezes_at_any_time_causes_no_lost_write() {
         primary = now;
     }
     println!("{outcomes:#?}");
-    let (all, lost) = writers.lost_on(&cluster, primary).await;
-    assert_eq!(lost, 0, "of {all}");
+    writers
+        .verify_cluster(&cluster, primary)
+        .expect_nothing_lost();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aborted_switchover_does_not_delay_a_failover() {
     let mut cluster = Cluster::start(3).await;
-    let writers = Writers::start(&cluster, 2);
+    let writers = Writers::on_cluster(&cluster, 2);
     wait_for_writes(&writers).await;
     // Both methods fail after the vote: the primary refuses `FAILOVER` and `CLIENT PAUSE`.
     let rights = "+@all -failover -client|pause";
@@ -377,19 +381,20 @@ async fn an_aborted_switchover_does_not_delay_a_failover() {
     )
     .await;
     let took = killed.elapsed();
-    println!("failover to {named} {took:?} after the primary was killed");
+
     // Detection takes 1 s, plus the election and the first `INFO`. A Sentinel that had voted would wait for 20 s.
-    assert!(took < Duration::from_secs(8), "{took:?}");
+    timing::at_most("failover", took, Duration::from_secs(8));
     wait_for_writes(&writers).await;
     let primary = (1..3).find(|index| cluster.nodes[*index].server == named);
-    let (all, lost) = writers.lost_on(&cluster, primary.unwrap()).await;
-    assert!(lost <= IN_FLIGHT, "{lost} of {all} lost");
+    writers
+        .verify_cluster(&cluster, primary.unwrap())
+        .expect_lost_at_most(IN_FLIGHT);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switching_over_to_a_replica_that_just_came_online_loses_no_write() {
     let mut cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 2);
+    let writers = Writers::on_cluster(&cluster, 2);
     wait_for_writes(&writers).await;
     let target = cluster.add_node();
     let primary = cluster.nodes[0].server.clone();
@@ -412,14 +417,15 @@ async fn switching_over_to_a_replica_that_just_came_online_loses_no_write() {
     switch_over(&plan, &cluster.credentials).await.unwrap();
     wait_for_writes(&writers).await;
     assert_settled_on(&cluster, target).await;
-    let (all, lost) = writers.lost_on(&cluster, target).await;
-    assert_eq!(lost, 0, "of {all}");
+    writers
+        .verify_cluster(&cluster, target)
+        .expect_nothing_lost();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_the_sentinels_already_name_can_be_promoted() {
     let mut cluster = Cluster::without_failovers(3).await;
-    let writers = Writers::start(&cluster, 2);
+    let writers = Writers::on_cluster(&cluster, 2);
     wait_for_writes(&writers).await;
     // The Sentinels name a server that follows an unreachable one. No server is active.
     let gone = cluster.add_node();
@@ -440,5 +446,5 @@ async fn a_replica_that_the_sentinels_already_name_can_be_promoted() {
     assert_eq!(record.tally.notified.len(), 3, "{record:?}");
     wait_for_writes(&writers).await;
     assert_settled_on(&cluster, 0).await;
-    assert_eq!(writers.lost_on(&cluster, 0).await.1, 0);
+    writers.verify_cluster(&cluster, 0).expect_nothing_lost();
 }

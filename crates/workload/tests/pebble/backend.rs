@@ -14,7 +14,7 @@ use workload::{
     Stop, Stopped, Workload, WorkloadError,
 };
 
-use super::daemon::{DEADLINE, Daemon, IMAGE_USER, is_root};
+use super::daemon::{DEADLINE, Daemon, IMAGE_USER};
 use testkit::until::until;
 
 /// The containers of a unit in a pod.
@@ -24,9 +24,9 @@ struct Unit {
 }
 
 impl Unit {
-    /// Runs Pebble as the image's user if the test may switch to it, as in a pod.
+    /// Runs Pebble as the image's user, as in a pod.
     async fn new() -> Self {
-        let daemon = Daemon::start_as(is_root().then_some(IMAGE_USER)).await;
+        let daemon = Daemon::start_as(Some(IMAGE_USER)).await;
         let layout = Layout::new(daemon.path().join("storage"), daemon.path().join("run"));
         let socket = daemon.client.socket();
         let workload = Workload::Pebble(PebbleWorkload::with_socket(layout, socket));
@@ -324,7 +324,7 @@ async fn files_belong_to_the_user_that_works_with_them() {
     let unit = Unit::new().await;
     let layout = unit.layout().clone();
     let mine = rustix::process::geteuid().as_raw();
-    let services = if is_root() { IMAGE_USER } else { mine };
+    let services = IMAGE_USER;
     for (path, owner) in [
         (layout.server_config(), services),
         (layout.server_users(), services),
@@ -346,13 +346,11 @@ async fn files_belong_to_the_user_that_works_with_them() {
         );
     }
     // The services' user becomes the owner of files that another user left on the storage.
-    if is_root() {
-        let old = layout.data().join("dump.rdb");
-        fs::write(&old, "old").unwrap();
-        std::os::unix::fs::chown(layout.data(), Some(0), Some(0)).unwrap();
-        unit.workload.make_dirs().await.unwrap();
-        assert_eq!(fs::metadata(&old).unwrap().uid(), IMAGE_USER);
-    }
+    let old = layout.data().join("dump.rdb");
+    fs::write(&old, "old").unwrap();
+    std::os::unix::fs::chown(layout.data(), Some(0), Some(0)).unwrap();
+    unit.workload.make_dirs().await.unwrap();
+    assert_eq!(fs::metadata(&old).unwrap().uid(), IMAGE_USER);
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use workload::pebble::{
     PebbleError, Probe, ServiceSpec, ServicesAction, Startup,
 };
 
-use super::daemon::{DEADLINE, Daemon, IMAGE_USER, is_root};
+use super::daemon::{DEADLINE, Daemon, IMAGE_USER};
 
 fn service(command: &str) -> ServiceSpec {
     ServiceSpec::on_request("of a test", command.to_owned(), Duration::from_millis(300))
@@ -337,7 +337,7 @@ async fn files_are_written_listed_read_and_removed() {
     let new = |path: &str, make_dirs| NewFile {
         path: path.to_owned(),
         mode: 0o640,
-        owner: is_root().then_some((IMAGE_USER, IMAGE_USER)),
+        owner: Some((IMAGE_USER, IMAGE_USER)),
         make_dirs,
     };
     let error = client
@@ -353,13 +353,11 @@ async fn files_are_written_listed_read_and_removed() {
         (found.kind.as_str(), found.permissions.as_str(), found.size),
         ("file", "640", Some(content.len().try_into().unwrap()))
     );
-    if is_root() {
-        assert_eq!(
-            (found.user_id, found.group_id),
-            (Some(IMAGE_USER), Some(IMAGE_USER))
-        );
-        assert_eq!(fs::metadata(&file).unwrap().uid(), IMAGE_USER);
-    }
+    assert_eq!(
+        (found.user_id, found.group_id),
+        (Some(IMAGE_USER), Some(IMAGE_USER))
+    );
+    assert_eq!(fs::metadata(&file).unwrap().uid(), IMAGE_USER);
     let mut read = Vec::new();
     let size = client.read_file(path, &mut read).await.unwrap();
     assert_eq!(
@@ -520,15 +518,13 @@ async fn commands_get_their_input_and_return_their_exit_code() {
         ),
         (0, &b""[..], &b"a word in /usr\n"[..])
     );
-    if is_root() {
-        let mut exec = shell("id -u; id -g");
-        exec.owner = Some((IMAGE_USER, IMAGE_USER));
-        let output = client.exec(&exec, b"").await.unwrap();
-        assert_eq!(
-            output.stdout,
-            format!("{IMAGE_USER}\n{IMAGE_USER}\n").into_bytes()
-        );
-    }
+    let mut exec = shell("id -u; id -g");
+    exec.owner = Some((IMAGE_USER, IMAGE_USER));
+    let output = client.exec(&exec, b"").await.unwrap();
+    assert_eq!(
+        output.stdout,
+        format!("{IMAGE_USER}\n{IMAGE_USER}\n").into_bytes()
+    );
     // A command that does not read its input ends all the same.
     let unread = vec![b'x'; 4 * 1024 * 1024];
     assert_eq!(

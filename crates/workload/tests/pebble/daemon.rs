@@ -16,11 +16,6 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// The user as which Pebble runs its services in a pod.
 pub const IMAGE_USER: u32 = 584_792;
 
-/// Returns whether the test runs as root and can therefore switch to other users.
-pub fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
-}
-
 /// A Pebble that stands for a container. Dropping it kills Pebble and its services.
 pub struct Daemon {
     pub client: Client,
@@ -39,6 +34,10 @@ impl Daemon {
 
     /// Starts Pebble as `user`.
     pub async fn start_as(user: Option<u32>) -> Self {
+        assert!(
+            rustix::process::geteuid().is_root(),
+            "these tests act as the users of a pod: run them as root"
+        );
         let directory = tempfile::tempdir().unwrap();
         fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let home = directory.path().join("pebble");
