@@ -63,6 +63,7 @@ fn peak_mib(model: &Model, unit: &Unit) -> u64 {
 }
 
 fn main() {
+    testkit::programs::build_for_benchmark();
     let mib = std::env::args()
         .find_map(|it| it.parse().ok())
         .unwrap_or(2048);

@@ -47,6 +47,7 @@ struct Bench {
 }
 
 fn main() {
+    testkit::programs::build_for_benchmark();
     let (mut mib, mut rounds, mut seconds, mut sizes) = (100, 5, 30, vec![3, 5]);
     let (mut parts, mut shapes) = (Vec::new(), SHAPES.join(","));
     let number = |text: &str| text.parse::<usize>().expect("a parameter is a number");

@@ -58,7 +58,7 @@ fn main() {
     println!("| what | measured |\n|---|---|");
 
     // Building the programs does not count.
-    let _ = testkit::programs::charm();
+    testkit::programs::build_for_benchmark();
     let started = Instant::now();
     let model = Model::new().detecting().with_units(3);
     row(

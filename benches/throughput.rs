@@ -31,6 +31,7 @@ const BARE: [u16; 2] = [7379, 7380];
 const SETTINGS: [&str; 4] = ["appendonly", "appendfsync", "save", "io-threads"];
 
 fn main() {
+    testkit::programs::build_for_benchmark();
     let model = Model::new();
     model.deploy(1, &[("tls", "true")]);
     let address = model.settled(1, A_UNIT).primary.address;

@@ -61,7 +61,7 @@ struct Archives {
 /// Returns the archives with this test run's program; they are packed once.
 fn packed() -> &'static Archives {
     static ARCHIVES: OnceLock<Archives> = OnceLock::new();
-    ARCHIVES.get_or_init(|| pack(&testkit::programs::shared().join("archive")))
+    ARCHIVES.get_or_init(|| pack(&testkit::charm::place("archives")))
 }
 
 /// Packs this test run's program; returns the archives.

@@ -56,7 +56,10 @@ type Damage = fn(&Path);
 
 #[test]
 fn a_unit_with_unreadable_data_copies_it_from_the_primary() {
-    let model = Model::new().with_damaged_files().with_units(3);
+    let model = Model::new()
+        .awaiting_failover()
+        .with_damaged_files()
+        .with_units(3);
     let writers = Writers::start_usual(&model);
     let cases: [(&str, Damage); 4] = [
         ("a hole in the log", |storage| {

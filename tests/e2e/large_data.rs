@@ -35,7 +35,7 @@ fn signal_child(model: &Model, unit: &Unit, signal: Signal) -> bool {
 
 #[test]
 fn a_crashed_replica_skips_its_files_and_loads_them_if_the_primary_fails_before_the_copy() {
-    let model = Model::deployed(3);
+    let model = Model::new().awaiting_failover().with_units(3);
     let (primary, mut replicas) = fill(&model);
     let replica = replicas.remove(0);
     let all = format!("keys={KEYS},");
@@ -174,7 +174,7 @@ fn a_primary_that_failed_to_write_its_log_does_not_replace_the_other_copies_afte
 }
 
 fn lose_power_before_the_log_is_written(meanwhile: impl Fn(&Model, &Unit)) {
-    let model = Model::deployed(3);
+    let model = Model::new().awaiting_failover().with_units(3);
     let settled = model.settled(3, A_UNIT);
     // The replicas log the writes of a script as a transaction, which they have to be allowed to replay.
     let fill = format!("for key = 1, {KEYS} do redis.call('SET', key, key) end");

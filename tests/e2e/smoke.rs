@@ -34,10 +34,8 @@ fn three_units_switch_over_grow_and_lose_their_primary_by_removal() {
 
 #[test]
 fn a_killed_primary_is_replaced_and_returns_as_a_replica() {
-    let model = Model::new();
-    // The test has to wait for it, but no stall of a working machine is that long.
-    model.deploy(3, &[("failure-detection-seconds", "8")]);
-    let lost = model.settled(3, A_UNIT * 3).primary;
+    let model = Model::new().awaiting_failover().with_units(3);
+    let lost = model.settled(3, A_UNIT).primary;
     let writers = Writers::start_usual(&model);
     writers.write_enough(&model);
 

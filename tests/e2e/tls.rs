@@ -408,7 +408,7 @@ fn others_connect_with_tls(model: &Model) {
 
 #[test]
 fn units_change_to_tls_among_themselves_and_back_under_writes() {
-    let model = Model::new().detecting().with_units(3);
+    let model = Model::new().awaiting_failover().with_units(3);
     let processes = server_processes(&model);
     let writers = Writers::start_usual(&model);
     let change = |units: usize, tls: bool| {

@@ -126,7 +126,7 @@ fn switchovers_right_after_a_failover_work() {
 /// The role is state, not configuration: no file of a unit makes it the primary or a replica permanently.
 #[test]
 fn no_file_makes_a_unit_the_primary() {
-    let model = Model::deployed(3);
+    let model = Model::new().awaiting_failover().with_units(3);
     let first = model.settled(3, A_UNIT);
     let target = first.replicas[0].name.clone();
     model.switch_over(Some(&target));

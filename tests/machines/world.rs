@@ -289,7 +289,7 @@ pub fn archive() -> PathBuf {
             .arg("--program")
             .arg(testkit::programs::charm())
             .arg("--to")
-            .arg(testkit::programs::shared().join("machines"))
+            .arg(testkit::charm::place("archives"))
             .output()
             .expect("cannot run scripts/build-charm");
         assert!(

@@ -20,13 +20,19 @@ pub fn in_pods() -> &'static Path {
     FOLDER.get_or_init(|| lay_out("kubernetes").expect("cannot lay out the charm"))
 }
 
+/// Returns a path for a charm of this test process. Another process removes it after this one has exited.
+pub fn place(kind: &str) -> PathBuf {
+    let parent = crate::programs::shared();
+    fs::create_dir_all(&parent)
+        .and_then(|()| remove_stale(&parent))
+        .expect("cannot use a directory below `target`");
+    parent.join(format!("charm-{}-{kind}", process::id()))
+}
+
 fn lay_out(kind: &str) -> io::Result<PathBuf> {
     let source = crate::programs::repository();
     let binary = crate::programs::charm();
-    let parent = crate::programs::shared();
-    fs::create_dir_all(&parent)?;
-    remove_stale(&parent)?;
-    let folder = parent.join(format!("charm-{}-{kind}", process::id()));
+    let folder = place(kind);
     fs::create_dir_all(folder.join("bin"))?;
     fs::create_dir_all(folder.join("hooks"))?;
     let metadata = process::Command::new(source.join("scripts/metadata"))

@@ -46,6 +46,8 @@ const ANSWER: Duration = Duration::from_secs(2);
 const DETECTION: &str = "failure-detection-seconds";
 /// Its value for tests that are not about detection, so that a busy machine causes no failover and no write fence.
 const PATIENT: &str = "30";
+/// Its value for tests that have to wait for a failover. No stall of a working machine is that long either.
+const SHORTER: &str = "8";
 
 /// Time limit for adding or removing one unit. It is generous, because the tests share two cores.
 pub const A_UNIT: Duration = Duration::from_secs(60);
@@ -122,8 +124,8 @@ pub struct Model {
     passwords: OnceLock<Passwords>,
     /// Kubernetes namespace, if units are pods.
     namespace: Option<String>,
-    /// Whether deployments keep the charm's own detection time.
-    detects: bool,
+    /// Detection time of deployments, unless they keep the charm's own.
+    detection: Option<&'static str>,
     /// Whether the test damages files, so that servers log errors when they load them.
     has_damaged_files: bool,
     _slot: Option<Slot>,
@@ -202,7 +204,7 @@ impl Model {
             environment,
             passwords: OnceLock::new(),
             namespace: None,
-            detects: timing::is_tier(),
+            detection: (!timing::is_tier()).then_some(PATIENT),
             has_damaged_files: false,
             _slot: slot,
         }
@@ -229,17 +231,24 @@ impl Model {
         self.charm = charm;
     }
 
-    /// Keeps the charm's own detection time, for a test in which a silent unit has to be noticed.
+    /// Shortens the detection time, for a test that has to wait for a failover but is not about detection.
+    #[must_use]
+    pub fn awaiting_failover(mut self) -> Self {
+        self.detection = self.detection.and(Some(SHORTER));
+        self
+    }
+
+    /// Keeps the charm's own detection time, for a test of how failures are noticed.
     ///
     /// A stall of the machine can then cause a failover, so the tiers of continuous integration have no such test.
     #[must_use]
     pub fn detecting(mut self) -> Self {
         let tier = env::var("TEST_TIER").unwrap_or_default();
         assert!(
-            !["smoke", "e2e"].contains(&tier.as_str()),
+            !["smoke", "e2e", "long"].contains(&tier.as_str()),
             "this test depends on the machine's speed: move it to the tier `faults` in tests/tiers.toml"
         );
-        self.detects = true;
+        self.detection = None;
         self
     }
 
@@ -298,9 +307,9 @@ impl Model {
         for variable in &self.environment {
             arguments.extend(["--env".to_owned(), variable.clone()]);
         }
-        let is_set = self.detects || options.iter().any(|(option, _)| *option == DETECTION);
-        let patient = (!is_set).then_some(&(DETECTION, PATIENT));
-        for (option, value) in options.iter().chain(patient) {
+        let is_set = options.iter().any(|(option, _)| *option == DETECTION);
+        let detection = self.detection.filter(|_| !is_set).map(|it| (DETECTION, it));
+        for (option, value) in options.iter().chain(&detection) {
             arguments.extend(["--config".to_owned(), format!("{option}={value}")]);
         }
         arguments.extend(more.iter().map(|&argument| argument.to_owned()));

@@ -3,6 +3,7 @@
 use std::{
     env,
     path::{Path, PathBuf},
+    process::Command,
     sync::OnceLock,
 };
 
@@ -57,6 +58,31 @@ fn program(name: &str) -> PathBuf {
         path.display()
     );
     path
+}
+
+/// Builds the release programs for a benchmark, because `cargo bench` does not build `juju-local`.
+pub fn build_for_benchmark() {
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // What cargo tells a benchmark about its package would make it build dependencies again that look at these variables.
+    for (name, _) in env::vars_os() {
+        let name = name.to_string_lossy();
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&*name);
+        }
+    }
+    let build = [
+        "build",
+        "--locked",
+        "--quiet",
+        "--release",
+        "--workspace",
+        "--bins",
+    ];
+    let status = cargo.current_dir(repository()).args(build).status();
+    assert!(
+        status.expect("cargo runs").success(),
+        "cannot build the programs"
+    );
 }
 
 /// Returns the path of the charm's program.

@@ -6,7 +6,10 @@ use std::{
     process::Command,
 };
 
-use crate::{programs::shared, slots::Slot};
+use crate::{
+    programs::{repository, shared},
+    slots::Slot,
+};
 
 /// A charm with its libraries, ready to deploy.
 #[derive(Debug, Clone)]
@@ -36,7 +39,10 @@ pub fn prepare(source: &Path, libraries: &[&str]) -> PythonCharm {
     let name = source.file_name().expect("a charm has a name");
     let place = shared().join("python-charms").join(name);
     let mark = place.join("venv/.complete");
-    let wanted = format!("{} for {interpreter}", libraries.join(" "));
+    let constraints = repository().join("tests/charms/constraints.txt");
+    let pinned = fs::read_to_string(&constraints).expect("the repository has this file");
+    let constraints = constraints.display().to_string();
+    let wanted = format!("{} for {interpreter}\n{pinned}", libraries.join(" "));
     if fs::read_to_string(&mark).is_ok_and(|found| found == wanted) {
         copy(source, &place);
         return PythonCharm { place, interpreter };
@@ -52,7 +58,7 @@ pub fn prepare(source: &Path, libraries: &[&str]) -> PythonCharm {
             "--quiet",
             "--disable-pip-version-check",
         ];
-        arguments.extend(["--target", &venv]);
+        arguments.extend(["--target", &venv, "--constraint", &constraints]);
         arguments.extend(libraries);
         run(python, &arguments)
     };
