@@ -33,6 +33,10 @@ pub struct Topology {
     pub fault_tolerance: FaultTolerance,
     /// Problems that need attention.
     pub attention: Vec<String>,
+    /// The same as `consensus`, for programs that use its former name.
+    pub naming: String,
+    /// The same as `fault_tolerance`, for programs that use its former name.
+    pub margin: FaultTolerance,
 }
 
 /// One unit.
@@ -110,7 +114,9 @@ pub fn describe(seen: &Observation, probes: &Probes) -> Topology {
             )
         }
     };
+    let fault_tolerance = FaultTolerance::of(seen);
     Topology {
+        naming: consensus.clone(),
         consensus,
         units: seen
             .units
@@ -123,7 +129,8 @@ pub fn describe(seen: &Observation, probes: &Probes) -> Topology {
             .filter(|unit| seen.members().contains(unit) || seen.sentinel(unit).is_some())
             .map(|unit| sentinel_row(seen, unit))
             .collect(),
-        fault_tolerance: FaultTolerance::of(seen),
+        margin: fault_tolerance.clone(),
+        fault_tolerance,
         attention: assess(seen, probes)
             .findings
             .into_iter()

@@ -75,6 +75,8 @@ pub struct Verification {
     pub fault_tolerance: FaultTolerance,
     /// All problems, worst first.
     pub findings: Vec<Finding>,
+    /// The same as `fault_tolerance`, for programs that use its former name.
+    pub margin: FaultTolerance,
 }
 
 impl Verification {
@@ -154,6 +156,7 @@ pub fn assess(seen: &Observation, probes: &Probes) -> Verification {
     }
     let mut findings = found.0;
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
+    let fault_tolerance = FaultTolerance::of(seen);
     Verification {
         verdict: findings
             .iter()
@@ -161,7 +164,8 @@ pub fn assess(seen: &Observation, probes: &Probes) -> Verification {
             .max()
             .unwrap_or(Verdict::Ok),
         primary: seen.primary(),
-        fault_tolerance: FaultTolerance::of(seen),
+        margin: fault_tolerance.clone(),
+        fault_tolerance,
         findings,
     }
 }
@@ -359,6 +363,7 @@ pub fn answer(verification: &Verification) -> anyhow::Result<Answer> {
         primary,
         fault_tolerance,
         findings,
+        margin: _,
     } = verification;
     // Notes concern neither writes nor failover, but have to be read.
     let noted = *verdict == Verdict::Ok && !findings.is_empty();
