@@ -540,7 +540,8 @@ pub fn destroy(model: &Model, no_prompt: bool) -> Done {
         ));
         return Ok(ExitCode::SUCCESS);
     }
-    if !no_prompt {
+    // A script has nobody who could answer.
+    if !no_prompt && std::io::stdin().is_terminal() {
         confirm_destroy(model)?;
     }
     model.order(&Request::Destroy)?;
@@ -550,11 +551,6 @@ pub fn destroy(model: &Model, no_prompt: bool) -> Done {
 
 fn confirm_destroy(model: &Model) -> Result<()> {
     let place = model.state().display();
-    if !std::io::stdin().is_terminal() {
-        bail!(
-            "cannot destroy the model in {place}: there is no terminal to confirm it; add --no-prompt"
-        );
-    }
     output::note(&format!(
         "This ends all applications of the model in {place} and deletes their data."
     ));

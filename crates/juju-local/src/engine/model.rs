@@ -36,7 +36,7 @@ impl Variant {
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "3.6" => Some(Self::V36),
-            "4.0" => Some(Self::V40),
+            "4.0" | "4.0-bug" => Some(Self::V40),
             _ => None,
         }
     }

@@ -449,3 +449,11 @@ fn trust_exposure_resources_and_machines_have_their_commands() {
     local.ok(&["remove-machine", "--force", "0", "--wait"]);
     assert!(local.unit("app/0").is_null());
 }
+
+#[test]
+fn the_former_name_of_a_variant_selects_juju_4() {
+    let local = Local::new("3.6");
+    assert_eq!(local.status()["model"]["version"], "3.6.28");
+    local.ok(&["handle", "variant", "4.0-bug"]);
+    assert_eq!(local.status()["model"]["version"], "4.0.15");
+}

@@ -23,14 +23,26 @@ fn on_terminal(local: &Local, text: &str, typed: &str) -> String {
 }
 
 #[test]
-fn destroy_needs_a_confirmation() {
+fn destroy_needs_a_confirmation_on_a_terminal() {
     let local = Local::new("4.0");
-    assert!(local.refused(&["destroy"]).contains("add --no-prompt"));
     for (typed, stays) in [("", true), ("no", true), ("y", false)] {
         let shown = on_terminal(&local, r#""$JL" destroy"#, typed);
         assert!(shown.contains("Continue [y/N]?"), "{shown}");
         assert_eq!(local.state().exists(), stays, "{typed:?}: {shown}");
     }
+}
+
+#[test]
+fn destroy_asks_nothing_without_a_terminal_or_with_no_prompt() {
+    let local = Local::new("4.0");
+    let ended = local.run(&["destroy"]);
+    assert!(ended.status.success(), "{}", ended.stderr);
+    assert!(!ended.stderr.contains("Continue") && !local.state().exists());
+
+    let local = Local::new("4.0");
+    let shown = on_terminal(&local, r#""$JL" destroy --no-prompt"#, "no");
+    assert!(!shown.contains("Continue"), "{shown}");
+    assert!(!local.state().exists());
 }
 
 /// Returns the rows that a terminal shows after some output. Fails on codes that could erase earlier output.

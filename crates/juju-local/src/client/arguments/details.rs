@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::PossibleValue};
 
 use super::super::input::{duration, pair};
 use super::super::output::{Document, Format};
@@ -476,7 +476,7 @@ pub enum Handle {
     /// Emulate another version of Juju
     Variant {
         /// Version
-        #[arg(value_parser = ["3.6", "4.0"])]
+        #[arg(value_parser = [PossibleValue::new("3.6"), PossibleValue::new("4.0").alias("4.0-bug")])]
         version: String,
     },
     /// Show the model's settings, or change some

@@ -299,7 +299,7 @@ pub enum Command {
     /// End all processes and remove all files of the model
     #[command(alias = "destroy-model")]
     Destroy {
-        /// Do not ask for confirmation
+        /// Do not ask for confirmation on a terminal
         #[arg(long)]
         no_prompt: bool,
     },
