@@ -11,6 +11,8 @@ mod certificate;
 pub mod clients;
 pub mod context;
 pub mod dispatch;
+#[doc(hidden)]
+mod former_paths;
 pub mod history;
 mod install;
 pub mod integrations;
@@ -28,3 +30,8 @@ pub mod settings;
 pub mod stale_primary;
 pub mod status;
 pub mod watcher;
+
+#[doc(hidden)]
+pub use former_paths::{
+    charm, executor, handlers, juju, kubernetes, observer, planner, valkey, watch, workload,
+};

@@ -11,6 +11,7 @@
 mod access;
 mod difference;
 mod error;
+mod former_names;
 pub mod limits;
 mod names;
 mod objects;
@@ -26,6 +27,9 @@ pub use difference::{Change, Wanted};
 pub use error::ApiError;
 pub use names::{application_of_unit, pod_of_host, pod_of_unit};
 pub use objects::PodRole;
+// Earlier releases used this name.
+#[doc(hidden)]
+pub use objects::PodRole as Role;
 
 use crate::limits::{API_KEEP_LIMIT, API_ROUNDS_MAX};
 use difference::{Difference, difference};

@@ -21,6 +21,7 @@ pub mod detection;
 pub mod facts;
 pub mod fast_failover;
 pub mod fence;
+mod former_names;
 pub mod invariants;
 mod leader;
 pub mod limits;

@@ -653,6 +653,10 @@ pub fn took_writes(before: &DataFacts, after: &DataFacts) -> bool {
 /// Time between two such readings.
 pub const WRITES_SAMPLE: Duration = Duration::from_secs(2);
 
+// Earlier releases used this name.
+#[doc(hidden)]
+pub use self::WRITES_SAMPLE as WRITES_LOOK;
+
 #[cfg(test)]
 mod tests {
     use super::*;

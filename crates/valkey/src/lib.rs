@@ -14,6 +14,7 @@ pub mod error;
 pub mod events;
 mod fields;
 pub mod flaws;
+mod former_names;
 pub mod heartbeat;
 pub mod hello;
 pub mod import;

@@ -373,6 +373,10 @@ pub const IMPORT_RETRY: Duration = Duration::from_millis(200);
 /// Interval between two progress reports of an import.
 pub const IMPORT_REPORT_PERIOD: Duration = Duration::from_secs(5);
 
+// Earlier releases used this name.
+#[doc(hidden)]
+pub use self::IMPORT_REPORT_PERIOD as IMPORT_TELL_PERIOD;
+
 /// Size at which a transaction of a restore is sent. Compressed values are many times larger in the server.
 pub const RESTORE_BATCH_BYTES: usize = 256 * 1024;
 

@@ -9,6 +9,7 @@ mod data;
 mod data_file;
 mod error;
 mod files;
+mod former_names;
 pub mod install;
 mod layout;
 pub mod limits;
@@ -339,6 +340,12 @@ pub trait Backend {
     ) -> Result<Option<PathBuf>, WorkloadError> {
         let (layout, label) = (self.layout().clone(), label.to_owned());
         blocking(move || preserved::preserve_data(&layout, &label, keep)).await
+    }
+
+    /// The name of [`Backend::preserve_data`] in earlier releases.
+    #[doc(hidden)]
+    async fn keep_aside(&self, label: &str, keep: Keep) -> Result<Option<PathBuf>, WorkloadError> {
+        self.preserve_data(label, keep).await
     }
 
     /// Deletes the append-only file of a stopped server, all parts at once.

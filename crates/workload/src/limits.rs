@@ -105,6 +105,10 @@ pub const JOURNAL_LINES: u32 = 10;
 /// Most journal lines that one hook copies into Juju's log. The next hook continues after them.
 pub const JOURNAL_LINES_MAX: u32 = 100;
 
+// Earlier releases used this name.
+#[doc(hidden)]
+pub use self::JOURNAL_LINES_MAX as JOURNAL_LINES_TOLD;
+
 /// How long a hook's permission to start a server is valid. It is used within moments.
 pub const START_PERMIT_LIMIT: Duration = Duration::from_secs(60);
 
