@@ -160,6 +160,13 @@ fn the_archives_meet_the_requirements_of_juju() {
     let machine = check_archive(&archives.machine, "machine");
     let kubernetes = check_archive(&archives.kubernetes, "kubernetes");
 
+    let first_name = format!("valkey_ubuntu@24.04-{}.charm", architecture());
+    let bytes = |path: PathBuf| fs::read(path).unwrap();
+    assert!(
+        bytes(archives.machine.with_file_name(first_name)) == bytes(archives.machine.clone()),
+        "the name of the first release has the archive for machines"
+    );
+
     // Juju accepts no containers on machines, and no file resource next to an image resource.
     assert!(machine.get("containers").is_none());
     assert_eq!(kinds_of_resources(&machine), ["file"]);
