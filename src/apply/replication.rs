@@ -226,7 +226,9 @@ pub(super) async fn promote(
     let old = seen
         .previous_primary(to)
         .context("the old primary is unknown")?;
-    let plan = plan(seen, endpoint(&old, SERVER_PORT)?, to, false)?;
+    let mut plan = plan(seen, endpoint(&old, SERVER_PORT)?, to, false)?;
+    // The planner chooses a departing unit only if it has the best copy. It switches over before it leaves.
+    plan.leaving.retain(|departing| *departing != plan.to);
     let record = switchover::promote_best(&plan, credentials(ctx)?).await?;
     finish(ctx, seen, &record, false).await
 }

@@ -246,7 +246,17 @@ fn reported_unit_was_removed(seen: &Observation) -> Succession {
         return Succession::Await(Reason::NoPrimary);
     }
     let why = "the primary was removed by force";
-    promote(seen, seen.fullest_replica(), why, Reason::NoPrimary)
+    // A primary that is back at another address has published its last record together with that address. The record
+    // ranks first, although its files may lack the last writes.
+    let to = seen.fullest_replica().map(|best| {
+        let last = seen
+            .units
+            .get(&best)
+            .and_then(|it| it.data.position.as_ref());
+        last.and_then(|last| seen.replica_beyond(last))
+            .unwrap_or(best)
+    });
+    promote(seen, to, why, Reason::NoPrimary)
 }
 
 /// Promotes `to` if this unit should: the best copy acts itself, because the leader may be gone, and the leader acts,
@@ -410,10 +420,10 @@ fn start_as_decided(seen: &Observation) -> Option<Succession> {
     let generation = pending_decision(seen)?;
     // After the loss of a disk, the record that the decision relied on is wrong.
     let has_keys = |unit: &&UnitName| seen.server(unit).is_some_and(|server| server.keys > 0);
-    if is_ordered(seen)
-        && !seen.local.has_data
-        && let Some(other) = seen.units.keys().find(has_keys)
-    {
+    if is_ordered(seen) && !seen.local.has_data && seen.units.keys().any(|unit| has_keys(&unit)) {
+        // A person cannot choose a departing unit. It is promoted as if there were no order.
+        let staying = seen.units.iter().filter(|(_, unit)| !unit.dying);
+        let other = staying.map(|(name, _)| name).find(has_keys)?;
         return Some(Succession::Undecided(Reason::Degraded(format!(
             "the chosen unit has no data, but {other} has: run action `confirm-data-source` with that unit"
         ))));
@@ -556,6 +566,14 @@ fn best_copy(seen: &Observation, voters: usize) -> Succession {
             return Succession::Await(Reason::FailingOver);
         }
     }
+    // A replica that was left without a majority is not promotable, but may still have writes that these files lack.
+    if is_complete
+        && matches!(seen.consensus(), Consensus::Agreed { .. })
+        && let Some(to) = seen.recorded().and_then(|last| seen.replica_beyond(last))
+    {
+        let why = "a replica has newer data";
+        return Succession::Promote { to, why };
+    }
     let decision = None;
     if is_complete {
         let why = "this unit has the best copy of the data";
@@ -589,10 +607,6 @@ pub(crate) fn is_left_to_sentinel(seen: &Observation) -> bool {
 }
 
 /// Returns whether the replica `to` may have received writes that are missing from this unit's log.
-///
-/// A server that crashes loses what it had acknowledged but not logged yet: up to two seconds of writes while the disk
-/// is slow, and the last second when the machine loses power. A replica that has received everything up to the last
-/// recorded position has nearly always received the rest, too.
 fn may_have_more(seen: &Observation, to: &UnitName) -> bool {
     seen.recorded()
         .is_some_and(|last| !last.clean && seen.covers(to, last))

@@ -169,7 +169,11 @@ fn a_primary_does_not_start_while_sentinel_is_about_to_consider_it_down() {
         ),
         // No replica can replace it: none answers, or none is promotable.
         ("me=0 0:Ps 1:X", 4, "act: start the server as primary"),
-        ("me=0 0:Ps 1:Ro 2:Ro", 4, "act: start the server as primary"),
+        (
+            "me=0 clean 0:Ps 1:Ro 2:Ro",
+            4,
+            "act: start the server as primary",
+        ),
         // It does not start as primary, because a replica has the data.
         ("me=0 0:Pse 1:R 2:R", 4, "act: promote valkey/1"),
     ] {
@@ -933,7 +937,7 @@ fn a_primary_that_the_sentinels_consider_down_waits_for_the_failover() {
         ("me=0 clean 0:Ps 1:R 2:R", &[1, 2], 0, &waits),
         ("me=0 clean 0:Ps 1:R 2:R", &[0, 1, 2], 2_000, &waits),
         // No replica is promotable, or the Sentinels cannot agree.
-        ("me=0 0:Ps 1:Ro 2:X", &[0, 1], 2_000, starts),
+        ("me=0 clean 0:Ps 1:Ro 2:X", &[0, 1], 2_000, starts),
         (
             "me=0 clean 0:Ps 1:R 2:R",
             &[1, 2],
@@ -1430,4 +1434,111 @@ fn replicas_are_ranked_by_what_their_files_hold() {
         assert!(!plan(&seen).steps().contains(&Step::RecordPosition));
         assert_eq!(seen.best_replica(), Some(unit(expected)), "{logged:?}");
     }
+}
+
+#[test]
+fn a_departing_unit_with_the_only_copy_becomes_the_primary() {
+    // valkey/0 has lost its disk. A unit that has saved and stopped does not wait for its turn, and so makes a majority
+    // possible.
+    let mut stopped = seen("me=2 leaving clean lease=unknown names=0 0:X 1:Rod 2:Rdsz");
+    monitor_of(&mut stopped, &unit(1)).down = true;
+    assert_eq!(show(&plan(&stopped)), "act: set the state to Left");
+    check(&[
+        (
+            "me=1 leaving lease=unknown 0:Pse 1:Rod",
+            "act: make the server promotable",
+        ),
+        ("me=0 0:Pse 1:Rd", "act: promote valkey/1"),
+        // A person has chosen the empty unit, and could not choose the other one.
+        ("me=0 chosen=0 0:Pse 1:Rd", "act: promote valkey/1"),
+    ]);
+}
+
+#[test]
+fn a_departing_replica_is_promoted_only_if_it_has_more_data() {
+    // valkey/2 has the offset 108.
+    for (offset, expected) in [(107, 2), (108, 2), (109, 1)] {
+        for case in ["me=2 names=0 0:X 1:Rd 2:R", "me=2 names=0 0:X 1:Rod 2:Ro"] {
+            let mut seen = seen(case);
+            server_of(&mut seen, &unit(1)).offset = offset;
+            assert_eq!(
+                seen.fullest_replica(),
+                Some(unit(expected)),
+                "{case} {offset}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_crashed_primary_yields_to_a_replica_that_has_all_it_recorded() {
+    // The primary has recorded the offset 100 of the history `h`. The replica is not promotable.
+    for (case, history, offset, expected) in [
+        ("me=0 0:Ps 1:Ro 2:X", "h", 100, "act: promote valkey/1"),
+        (
+            "me=0 0:Ps 1:Ro 2:X",
+            "h",
+            99,
+            "act: start the server as primary",
+        ),
+        (
+            "me=0 0:Ps 1:Ro 2:X",
+            "reloaded",
+            100,
+            "act: start the server as primary",
+        ),
+        (
+            "me=0 clean 0:Ps 1:Ro 2:X",
+            "h",
+            100,
+            "act: start the server as primary",
+        ),
+    ] {
+        let mut seen = seen(case);
+        let replica = server_of(&mut seen, &unit(1));
+        (replica.history, replica.offset) = (history.to_owned(), offset);
+        assert_eq!(show(&plan(&seen)), expected, "{case} {history} {offset}");
+    }
+}
+
+#[test]
+fn a_primary_at_a_new_address_yields_to_a_replica_that_has_all_it_recorded() {
+    for (offset, expected) in [
+        (100, "act: promote valkey/1"),
+        (99, "act: promote valkey/0"),
+    ] {
+        let mut seen = seen("me=2 leader names=9 0:Ro 1:Ro 2:Ro");
+        let moved = &mut seen.units.get_mut(&unit(0)).unwrap().data;
+        moved.position.as_mut().unwrap().primary = true;
+        server_of(&mut seen, &unit(0)).history = "reloaded".to_owned();
+        server_of(&mut seen, &unit(1)).offset = offset;
+        server_of(&mut seen, &unit(2)).offset = 90;
+        let monitor = monitor_of(&mut seen, &unit(2));
+        (monitor.down, monitor.down_for_ms) = (true, OUTAGE_PATIENCE_MS);
+        assert_eq!(show(&plan(&seen)), expected, "{offset}");
+    }
+}
+
+#[test]
+fn a_unit_that_missed_a_failover_does_not_trust_the_records_that_it_knows() {
+    // valkey/0 was elected in epoch 2 and is gone. The record of valkey/2 is still that of epoch 1.
+    for (history, promotable) in [("h", true), ("of valkey/0", false)] {
+        let mut seen = seen("me=1 names=0 0:X 1:Ro 2:Ro");
+        monitor_of(&mut seen, &unit(2)).epoch = 2;
+        server_of(&mut seen, &unit(2)).history = history.to_owned();
+        let found = plan(&seen).steps() == [Step::SetPromotable(true)];
+        assert_eq!(found, promotable, "{history}");
+    }
+}
+
+#[test]
+fn a_departing_unit_waits_for_its_silent_server() {
+    let mut seen = seen("me=0 leaving lease=unknown 0:Pd 1:R 2:R");
+    seen.servers
+        .insert(unit(0), Seen::Unknown("no answer".to_owned()));
+    let plan = show(&plan(&seen));
+    assert!(
+        plan.starts_with("poll: removal blocked: the server does not answer"),
+        "{plan}"
+    );
 }

@@ -120,8 +120,9 @@ fn the_last_member_stays_active_until_a_unit_has_joined() {
         show(&plan(&seen("me=0 leaving lease=unknown names=7 0:Rdz 1:N"))),
         "act: start Sentinel for primary 10.0.0.0"
     );
-    // While other members stay, no departing unit is promoted.
+    // While a member with the same data stays, no departing unit is promoted.
     let mut others = seen("me=1 names=7 0:Rd 1:R");
+    crate::fixture::server_of(&mut others, &unit(1)).offset = 110;
     for number in 0..2 {
         let monitor = monitor_of(&mut others, &unit(number));
         monitor.down = true;

@@ -97,9 +97,8 @@ impl Observation {
 
     /// Returns the replicas that have a full copy of the data and may be promoted.
     ///
-    /// Departing units are excluded, unless no member stays.
+    /// Departing units count too. They stay while they have the newest data, which only a primary can pass on.
     pub(crate) fn copies(&self) -> Vec<UnitName> {
-        let departing_units = self.departing_units();
         let whole = |unit: &UnitName| {
             self.server(unit).is_some_and(|server| {
                 server.loading.is_none()
@@ -107,9 +106,7 @@ impl Observation {
             })
         };
         let mut members = self.members();
-        members.retain(|unit| {
-            !departing_units.contains(unit) && whole(unit) && !self.lacks_data(unit)
-        });
+        members.retain(|unit| whole(unit) && !self.lacks_data(unit));
         members
     }
 
@@ -129,7 +126,7 @@ impl Observation {
     }
 
     /// Returns the best replica to promote when the primary is gone: a promotable one with the highest offset, or else
-    /// the one with the newest recorded position.
+    /// the one with the newest recorded position. Of equal ones, it is one that stays.
     #[must_use]
     pub fn best_replica(&self) -> Option<UnitName> {
         self.copies()
@@ -154,7 +151,7 @@ impl Observation {
                             compare(one.2.as_ref(), other.2.as_ref())
                         }
                     })
-                    .then_with(|| other.0.cmp(&one.0))
+                    .then_with(|| self.compare_equal_copies(&one.0, &other.0))
             })
             .map(|(unit, ..)| unit)
     }
@@ -170,11 +167,37 @@ impl Observation {
             .filter_map(|unit| Some((self.server(&unit)?, unit)))
             .filter(|(other, _)| other.history == server.history && other.offset > server.offset)
             .max_by(|one, other| {
-                let names = other.1.cmp(&one.1);
+                let names = self.compare_equal_copies(&one.1, &other.1);
                 one.0.offset.cmp(&other.0.offset).then(names)
             })
             .map(|(_, unit)| unit)
             .or(Some(best))
+    }
+
+    /// Ranks two units with the same data: one that stays is greater, then the one with the lower name.
+    fn compare_equal_copies(&self, one: &UnitName, other: &UnitName) -> Ordering {
+        let stays = |unit| self.units.get(unit).is_some_and(|known| !known.dying);
+        stays(one).cmp(&stays(other)).then_with(|| other.cmp(one))
+    }
+
+    /// Returns the fullest replica, promotable or not, that has everything up to the last record of a primary that
+    /// crashed.
+    ///
+    /// A server that crashes loses what it had acknowledged but not logged yet: up to two seconds of writes while the
+    /// disk is slow, and the last second when the machine loses power. Such a replica has nearly always received them.
+    pub(crate) fn replica_beyond(&self, last: &Position) -> Option<UnitName> {
+        // An earlier record says nothing about the writes that the unit has accepted as the current primary.
+        if last.clean || !last.primary || last.epoch < self.epoch() {
+            return None;
+        }
+        let offset = |unit| self.server(unit).map(|server| server.offset);
+        let copies = self.copies();
+        let beyond = copies.iter().filter(|unit| self.covers(unit, last));
+        let fullest = beyond.max_by(|one, other| {
+            let offsets = offset(one).cmp(&offset(other));
+            offsets.then_with(|| self.compare_equal_copies(one, other))
+        });
+        fullest.cloned()
     }
 
     /// Returns whether the server of `unit` has all the data up to `position`.

@@ -170,6 +170,12 @@ fn await_lease(seen: &Observation) -> Option<Plan> {
     if seen.failing_over() {
         return Some(Plan::Poll(Reason::FailingOver));
     }
+    // A unit that has saved and stopped changes nothing more. As a member, it could keep the others from a majority,
+    // while the unit before it waits for that majority.
+    let stopped = seen.local.server == Process::Stopped && seen.local.sentinel == Process::Stopped;
+    if stopped && seen.serving().is_empty() && seen.recorded().is_some_and(|last| last.clean) {
+        return None;
+    }
     // The holder of the lock may have joined since this hook read the databags.
     let effective_members = seen.effective_members();
     let joins = |unit: &&UnitName| {
@@ -214,7 +220,8 @@ fn stop_server(seen: &Observation, remaining: &[UnitName]) -> Plan {
             let steps = vec![Step::StopSentinel, Step::StopServer];
             return Plan::act(steps, "another unit is primary");
         }
-        return Plan::Refuse(Reason::LastCopy(
+        // It may be starting, or Sentinel is about to replace it.
+        return Plan::Poll(Reason::LastCopy(
             "the server does not answer, and no other unit is primary; see the server's log"
                 .to_owned(),
         ));
@@ -300,10 +307,10 @@ fn pending_notification(seen: &Observation, remaining: &[UnitName]) -> Option<Pl
 fn without_primary(seen: &Observation, server: &Server) -> Option<Plan> {
     if !matches!(seen.consensus(), Consensus::NoMajority { .. }) {
         return Some(match Succession::of(seen) {
-            promoted @ Succession::Promote { .. } if failover_overdue(seen) => {
-                member::plan_succession(seen, promoted)
+            Succession::Promote { to, why } if to == seen.me || failover_overdue(seen) => {
+                Plan::act(vec![Step::Promote { to }], why)
             }
-            _ => Plan::Poll(Reason::FailingOver),
+            _ => member::allow_promotion(seen, server).unwrap_or(Plan::Poll(Reason::FailingOver)),
         });
     }
     let is_held_by = |other: &Server| {

@@ -147,14 +147,20 @@ fn keep_from_promotion(seen: &Observation, server: &Server) -> Option<Plan> {
 
 /// Plans what this unit does while others decide who is the primary.
 fn meanwhile(seen: &Observation, server: &Server, reason: Reason) -> Plan {
-    if server.priority == 0 && has_newest_data(seen, server) {
-        return Plan::act(vec![Step::SetPromotable(true)], "no unit has newer data");
+    if let Some(plan) = allow_promotion(seen, server) {
+        return plan;
     }
     if sentinel::has_newest_configuration_alone(seen) {
         let steps = vec![Step::Announce];
         return Plan::ActAndPoll { steps, reason };
     }
     Plan::Poll(reason)
+}
+
+/// Plans to make a replica promotable again that was cut off, and turns out to have the newest data.
+pub(super) fn allow_promotion(seen: &Observation, server: &Server) -> Option<Plan> {
+    (server.priority == 0 && has_newest_data(seen, server))
+        .then(|| Plan::act(vec![Step::SetPromotable(true)], "no unit has newer data"))
 }
 
 /// Returns whether this unit is a replica that is cut off from its primary and from most of the other units.
@@ -186,7 +192,16 @@ fn has_newest_data(seen: &Observation, server: &Server) -> bool {
         .is_some_and(|position| position.history == server.history && !position.clean);
     let mut others = seen.members();
     others.retain(|unit| *unit != missing);
+    // A unit that has missed a failover has also missed the records that the others have published since.
+    let missed_failover = seen.recorded().is_some_and(|it| it.epoch < seen.epoch());
+    let mut copies = seen.copies().into_iter();
+    let is_overtaken = missed_failover
+        && copies.any(|unit| {
+            seen.server(&unit)
+                .is_some_and(|it| it.history != server.history)
+        });
     kept_running
+        && !is_overtaken
         && matches!(server.role, Role::Replica { syncing: None, .. })
         && seen.server(&missing).is_none()
         && others.iter().all(|unit| seen.server(unit).is_some())
