@@ -5,6 +5,7 @@ use std::rc::Rc;
 use testkit::models::{Failure, Millis, Reply, ServerCommand};
 
 use crate::{
+    losses,
     oracles::{self, INTERVAL},
     world::{Ctx, World},
 };
@@ -76,7 +77,8 @@ impl Client {
             .cluster
             .server_command(from, &host, &ServerCommand::Write { client });
         match written {
-            Ok(Reply::Written(_)) => {
+            Ok(Reply::Written(write)) => {
+                losses::acknowledged(world, &host, write);
                 world.oracles.written_at = world.now;
                 0
             }

@@ -1,14 +1,15 @@
 //! Injects faults into the world, and ends them.
 
-use planner::{observation::Process, peer_data::UnitState};
+use planner::observation::Process;
 use workload::Service;
 
 use crate::{
     clients::CLIENT_HOST,
     juju::{Attachment, Failed, Hook, Life, agent},
+    losses,
     machine::{self, Machine, STORAGE, Shelved},
-    oracles::{self, Harmful},
-    script::{Fault, Harm},
+    oracles,
+    script::Fault,
     services,
     world::{Ctx, World},
 };
@@ -57,24 +58,7 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
     let exists = |unit: u8| ctx.with(|world| powered(world, unit));
     ctx.with(|world| {
         world.note(91, || format!("FAULT {fault}"));
-        let now = world.now;
-        if let Harm::Writes(duration) = fault.harm() {
-            let member = |unit: &&u8| world.juju.units[*unit].data.state == UnitState::Member;
-            let fenced = world.juju.alive().iter().filter(member).count() >= 3
-                && !world
-                    .script
-                    .faults
-                    .iter()
-                    .any(|(_, fault)| matches!(fault, Fault::SetMinReplicas { .. }));
-            world.oracles.harmful.push(Harmful {
-                begin: now,
-                end: now + duration,
-                fenced,
-            });
-        }
-        if fault.harm() == Harm::Everything {
-            world.oracles.flushed = Some(now);
-        }
+        losses::fault_begins(world, fault);
     });
     match *fault {
         Fault::KillServer { unit } => {
@@ -132,10 +116,7 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
             }
         }
         Fault::Reboot { unit, duration } => reboot(ctx, unit, duration, Disk::Kept, false),
-        Fault::LoseDisk { unit, duration } => {
-            ctx.with(|world| oracles::disk_lost(world, unit));
-            reboot(ctx, unit, duration, Disk::Lost, false);
-        }
+        Fault::LoseDisk { unit, duration } => reboot(ctx, unit, duration, Disk::Lost, false),
         Fault::MoveAddress { unit, duration } => reboot(ctx, unit, duration, Disk::Kept, true),
         Fault::RebootAll { duration, apart } => {
             let units = ctx.with(|world| world.juju.alive());
@@ -147,7 +128,6 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
         }
         Fault::LoseMachine { unit, duration } => {
             if exists(unit).is_some() {
-                ctx.with(|world| oracles::disk_lost(world, unit));
                 power_off(ctx, unit, Disk::Lost);
                 later(ctx, duration, move |ctx| {
                     ctx.with(|world| force_remove(world, unit));
@@ -170,10 +150,7 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
         } => cut(ctx, unit, other, duration),
         Fault::SlowDisk { unit, duration } => {
             if let Some(host) = exists(unit) {
-                ctx.with(|world| {
-                    world.oracles.slow_disk = true;
-                    world.cluster.set_slow_disk(&host, true);
-                });
+                ctx.with(|world| world.cluster.set_slow_disk(&host, true));
                 heal(ctx, duration, "disk", move |world| {
                     if let Some(host) = world.host(unit).map(str::to_owned) {
                         world.cluster.set_slow_disk(&host, false);
@@ -222,6 +199,12 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
             let until = world.now + duration;
             if let Some(machine) = world.machines.get_mut(&unit) {
                 machine.deaf_until = until;
+            }
+        }),
+        Fault::LoseSettings { unit, duration } => ctx.with(|world| {
+            let until = world.now + duration;
+            if let Some(machine) = world.machines.get_mut(&unit) {
+                machine.loses_settings_until = until;
             }
         }),
         Fault::KillHook { unit, after } => ctx.with(|world| {
@@ -299,10 +282,9 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
                 .primaries()
                 .first()
                 .map(|&host| host.to_owned());
-            if let Some(host) = primary {
-                let _ = world
-                    .cluster
-                    .server_command(&host, &host, &ServerCommand::FlushAll);
+            let flush = ServerCommand::FlushAll;
+            if primary.is_some_and(|at| world.cluster.server_command(&at, &at, &flush).is_ok()) {
+                world.oracles.flushed = Some(world.now);
             }
         }),
         Fault::SetMinReplicas { unit, value } => {
@@ -316,11 +298,9 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
             user_sentinel(ctx, unit, &SentinelCommand::Reset);
         }
         Fault::PlainFailover { unit } => {
-            ctx.with(|world| {
-                let now = world.now;
-                world.oracles.manual_failovers.push(now);
-            });
-            user_sentinel(ctx, unit, &SentinelCommand::Failover);
+            if user_sentinel(ctx, unit, &SentinelCommand::Failover) {
+                ctx.with(losses::failover_ordered);
+            }
         }
     }
 }
@@ -333,12 +313,16 @@ fn user_server(ctx: &Ctx, unit: u8, command: &ServerCommand) {
     });
 }
 
-fn user_sentinel(ctx: &Ctx, unit: u8, command: &SentinelCommand) {
+/// Sends a user's command to a Sentinel. Returns whether it was accepted.
+fn user_sentinel(ctx: &Ctx, unit: u8, command: &SentinelCommand) -> bool {
     ctx.with(|world| {
-        if let Some(host) = powered(world, unit) {
-            let _ = world.cluster.sentinel_command(&host, &host, command);
-        }
-    });
+        powered(world, unit).is_some_and(|host| {
+            world
+                .cluster
+                .sentinel_command(&host, &host, command)
+                .is_ok()
+        })
+    })
 }
 
 /// Number of the clients' machine in network cuts.
@@ -355,12 +339,6 @@ fn cut(ctx: &Ctx, from: u8, to: u8, duration: Millis) {
 }
 
 fn cut_off(ctx: &Ctx, unit: u8, duration: Millis) {
-    ctx.with(|world| {
-        let now = world.now;
-        if let Some(host) = world.host(unit).map(str::to_owned) {
-            world.oracles.isolated.push((host, now, now + duration));
-        }
-    });
     let others: Vec<u8> = ctx.with(|world| world.machines.keys().copied().collect());
     for other in others.into_iter().chain([CLIENTS]) {
         if other != unit {

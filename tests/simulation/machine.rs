@@ -50,6 +50,8 @@ pub struct Machine {
     pub permit_until: Millis,
     /// Time until which the watcher's calls are lost.
     pub deaf_until: Millis,
+    /// Time until which commands that change a setting other than the priority time out.
+    pub loses_settings_until: Millis,
     /// Number of changes until the running hook is killed.
     pub fuse: Option<u64>,
     /// Number of changes until an answer is lost.
@@ -98,6 +100,7 @@ impl Machine {
             services: Default::default(),
             permit_until: 0,
             deaf_until: 0,
+            loses_settings_until: 0,
             fuse: None,
             lose_answer: None,
             booted_at: now,

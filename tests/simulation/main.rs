@@ -15,6 +15,7 @@ mod faults;
 mod generate;
 mod injected;
 mod juju;
+mod losses;
 mod machine;
 mod oracles;
 mod person;

@@ -7,16 +7,17 @@ use planner::{
     invariants::{permit, violations},
     lock,
     numbers::sentinel_quorum,
-    observation::{Lease, Role},
-    peer_data::UnitState,
+    observation::{Lease, Process},
+    peer_data::{UnitData, UnitState},
 };
 use redis::Value;
-use testkit::models::{Acknowledged, Millis, WriteId};
-use valkey::{Endpoint, limits::FAILOVER_TIMEOUT, simulation::Reply};
+use testkit::models::{Holding, Millis};
+use valkey::{Endpoint, simulation::Reply};
 use valkey_operator::limits::{LEASE_TTL, LEAVE_LIMIT, RECONCILE_LIMIT};
 
 use crate::{
     juju::{Attachment, Hook, Life},
+    losses::Excuses,
     script::Fault,
     spectator,
     trace::seconds,
@@ -34,15 +35,17 @@ pub struct Violation {
     pub what: String,
 }
 
-/// A period in which acknowledged writes can be lost.
-#[derive(Debug, Clone, Copy)]
+/// An unplanned fault.
+#[derive(Debug, Clone)]
 pub struct Harmful {
+    /// Which one.
+    pub fault: Fault,
     /// When it began.
     pub begin: Millis,
     /// When it ended.
     pub end: Millis,
-    /// Whether there were enough members for the write fence to stop a primary that is cut off.
-    pub fenced: bool,
+    /// The machines that it hit, each with what the others held just before.
+    pub hit: Vec<(usize, Vec<Holding>)>,
 }
 
 /// The state of the checks.
@@ -56,8 +59,8 @@ pub struct Oracles {
     pub flushed: Option<Millis>,
     /// When a user last reset a Sentinel.
     pub user_reset: Millis,
-    /// When a user ordered a failover from a Sentinel, which does not pause writes.
-    pub manual_failovers: Vec<Millis>,
+    /// What else allows the loss of writes.
+    pub excuses: Excuses,
     /// When the deployment was complete.
     pub deployed_at: Option<Millis>,
     /// When a client's write was last acknowledged.
@@ -71,20 +74,10 @@ pub struct Oracles {
     pub promoted: Vec<(Millis, String)>,
     /// Servers that were primary at the last check.
     primaries: Vec<String>,
-    /// Whether a disk was slow at any time.
-    pub slow_disk: bool,
-    /// Servers that were cut off from all others: address, start and end.
-    pub isolated: Vec<(String, Millis, Millis)>,
-    /// Writes that no promotable server had when another one was promoted.
-    unreplicated: BTreeSet<WriteId>,
-    /// Writes that were lost with the only disk that had them, where there is no guarantee that another one has them.
-    vanished: BTreeSet<WriteId>,
-    /// When a disk was last lost.
-    disk_lost_at: Option<Millis>,
-    /// Writes that no remaining unit had when a person was about to decide.
-    given_up: Vec<WriteId>,
     /// The unit that took the lease last, and when.
     lease: Option<(u8, Millis)>,
+    /// For each departing unit, the units that had published an address when its hook began.
+    addressed: BTreeMap<u8, Vec<u8>>,
     /// Units whose running hook acts under the rolling-ops lock.
     acting: BTreeSet<u8>,
     /// Number of observations.
@@ -99,23 +92,11 @@ const VIOLATIONS_MAX: usize = 20;
 /// How much longer than its limit a reconcile may take, because of the last step that it has started.
 const HOOK_SLACK: Millis = 150_000;
 
-/// How long a primary still acknowledges writes after a fault begins: the maximum lag, and the check once per second.
-const FENCE: Millis = 4_000;
-
-/// How long before a crash the lost writes can begin: those that had not reached a replica or the disk.
-const BEFORE: Millis = 2_500;
-
-/// How long after a fault Sentinel may still act on it. It repeats a failed election after 20 s.
-const CONSEQUENCES: Millis = 60_000;
-
 /// Time between two checks of which servers are primary.
 pub const INTERVAL: Millis = 100;
 
 /// How long the last unit continues after its removal. It no longer observes a unit that is added within that time.
-const LAST_MOMENT: Millis = 1_000;
-
-/// Additional time until a write reaches a slow disk.
-const SLOW: Millis = 5_000;
+pub const LAST_MOMENT: Millis = 1_000;
 
 /// How long a stale primary without a write fence can continue after the end of a network cut.
 const CONVERTED: Millis = 14_000;
@@ -148,18 +129,57 @@ impl Oracles {
             );
         }
     }
+}
 
-    /// Records that a hook failed. Only departing units and units that have lost the leadership may fail.
-    pub fn hook_failed(&mut self, now: Millis, unit: u8, hook: Hook, why: &str) {
-        if hook == Hook::StorageDetaching || why.contains("leader") {
-            return;
-        }
-        self.report(
-            now,
+/// Checks a hook that the charm ended with an error. Only `storage-detaching` may, and only to keep data.
+///
+/// A unit that loses the leadership in a hook has to go on without it. Juju may refuse to commit that hook, which is no
+/// error of the charm.
+pub fn hook_failed(world: &mut World, unit: u8, hook: Hook, why: &str) {
+    if hook != Hook::StorageDetaching {
+        world.report("failed-hook", format!("{hook:?} of valkey/{unit}: {why}"));
+    } else if let Some(heir) = heir_of(world, unit) {
+        world.report(
             "failed-hook",
-            format!("{hook:?} of valkey/{unit}: {why}"),
+            format!("valkey/{unit} does not leave although valkey/{heir} has the data: {why}"),
         );
     }
+}
+
+/// Records which units a departing unit can switch over to. Juju shows its hook no later changes of their databags.
+pub fn departure_begins(world: &mut World, unit: u8) {
+    let has_address = |other: &u8| {
+        let bag = world.juju.read(unit, *other);
+        bag.is_some_and(|bag| UnitData::from_databag(&bag).0.address.is_some())
+    };
+    let addressed = world.juju.alive().into_iter().filter(has_address).collect();
+    world.oracles.addressed.insert(unit, addressed);
+}
+
+/// Returns a member that stays, answers `unit`, and makes its data unnecessary: the only primary, or a promotable
+/// replica that has all of it. A primary can only pass its role to a replica that its hook knows.
+fn heir_of(world: &World, unit: u8) -> Option<u8> {
+    let cluster = &world.cluster;
+    let host = world.host(unit)?;
+    let around = cluster.holdings_around(cluster.machine_number(host));
+    world.juju.alive().into_iter().find(|other| {
+        let known = &world.juju.units[other];
+        let stays = known.storage == Attachment::Attached && known.data.state == UnitState::Member;
+        let Some(theirs) = world.host(*other).filter(|_| stays) else {
+            return false;
+        };
+        let machine = cluster.machine_number(theirs);
+        let has_all = || {
+            let missing = cluster.missing_on(theirs);
+            !missing.iter().any(|it| cluster.contains(host, it.write))
+        };
+        let is_known = !cluster.is_primary(host) || world.oracles.addressed[&unit].contains(other);
+        around.iter().any(|it| {
+            it.machine == machine
+                && it.answers
+                && (cluster.primaries() == [theirs] || it.promotable && is_known && has_all())
+        })
+    })
 }
 
 /// Checks a decision: a unit counts as a member only when every active Sentinel knows it.
@@ -282,6 +302,21 @@ impl Oracles {
 pub fn before(world: &mut World, unit: u8, to: &Endpoint, command: &[&[u8]]) {
     if let [b"SENTINEL", b"RESET", _] = command {
         reset(world, unit, to.host());
+    }
+    if let [b"CONFIG", b"SET", b"replica-priority", b"100"] = command {
+        made_promotable(world, unit, to.host());
+    }
+}
+
+/// Checks that a server logs its writes before it may become the primary.
+fn made_promotable(world: &mut World, unit: u8, host: &str) {
+    world.note_of(unit, 99, || {
+        format!("valkey/{unit} makes {host} promotable")
+    });
+    let runs = world.exists(host) && world.cluster.local(host).server == Process::Running;
+    if runs && !world.cluster.logs_writes(host) {
+        let what = format!("valkey/{unit} makes {host} promotable without an append-only file");
+        world.report("promotable", what);
     }
 }
 
@@ -548,100 +583,7 @@ pub fn gaps(world: &mut World) {
 /// Time at which every deployment is complete.
 pub const DEPLOYED: Millis = 45_000;
 
-/// Checks at the end which acknowledged writes were lost, and whether that is allowed. Returns them.
-pub fn losses(world: &mut World) -> Vec<Acknowledged> {
-    let primaries: Vec<String> = world
-        .cluster
-        .primaries()
-        .into_iter()
-        .map(str::to_owned)
-        .collect();
-    let [primary] = primaries.as_slice() else {
-        if !world.juju.alive().is_empty() {
-            world.report("O2", format!("{} servers are primary", primaries.len()));
-        }
-        return Vec::new();
-    };
-    let lost: Vec<Acknowledged> = world.cluster.missing_on(primary);
-    let mut unexcused: BTreeMap<usize, Vec<Acknowledged>> = BTreeMap::new();
-    for write in &lost {
-        if !world
-            .oracles
-            .excuses(write, world.cluster.host_name(write.by))
-        {
-            unexcused.entry(write.by).or_default().push(*write);
-        }
-    }
-    for (by, writes) in unexcused {
-        let host = world.cluster.host_name(by).to_owned();
-        let (begin, end) = (writes[0].at, writes[writes.len() - 1].at);
-        world.report(
-            "O1",
-            format!(
-                "{} acknowledged writes of {host} are lost, from {:.3} to {:.3} s",
-                writes.len(),
-                seconds(begin),
-                seconds(end)
-            ),
-        );
-    }
-    lost
-}
-
 impl Oracles {
-    /// Returns whether the guarantees allow the loss of a write that `host` has acknowledged.
-    fn excuses(&self, write: &Acknowledged, host: &str) -> bool {
-        if self.flushed.is_some_and(|at| write.at <= at + BEFORE)
-            || self
-                .gone_at
-                .max(self.abandoned_at)
-                .is_some_and(|at| write.at <= at + LAST_MOMENT)
-            || self.vanished.contains(&write.write)
-            || self.lost_by_manual_failover(write, host)
-        {
-            return true;
-        }
-        let before = if self.slow_disk {
-            BEFORE + SLOW
-        } else {
-            BEFORE
-        };
-        let near = |moment: Millis| write.at + before >= moment && write.at <= moment + FENCE;
-        self.harmful.iter().any(|harm| {
-            let consequences = harm.begin..harm.end + CONSEQUENCES;
-            // The fault itself caused the loss, or the server was frozen and resumed.
-            let direct = near(harm.begin) || near(harm.end) && write.late;
-            // Another server was promoted because of the fault. The stale primary stops soon after.
-            let replaced = self
-                .promoted
-                .iter()
-                .any(|(at, other)| other != host && consequences.contains(at) && near(*at));
-            let unfenced =
-                !harm.fenced && write.at >= harm.begin && write.at <= harm.end + CONVERTED;
-            let unlucky = write.at + BEFORE >= harm.begin.saturating_sub(CONSEQUENCES)
-                && self.unreplicated.contains(&write.write);
-            direct || replaced || unfenced || unlucky
-        })
-    }
-
-    /// Returns whether a manual failover caused the loss of a write: the old primary acknowledged it between the order
-    /// and the time at which it could learn about the new one.
-    ///
-    /// Only the first promotion after an order is its consequence.
-    fn lost_by_manual_failover(&self, write: &Acknowledged, host: &str) -> bool {
-        self.manual_failovers.iter().any(|ordered| {
-            let ends = ordered + ms(FAILOVER_TIMEOUT) + INTERVAL;
-            let first = self.promoted.iter().find(|(at, _)| at >= ordered);
-            let Some((promoted, _)) = first.filter(|(at, to)| *at <= ends && to != host) else {
-                return false;
-            };
-            let meanwhile = |harm: &&Harmful| harm.begin <= *promoted && harm.end >= *ordered;
-            let faults = self.harmful.iter().filter(meanwhile);
-            let heard = faults.map(|harm| harm.end).fold(*promoted, Millis::max);
-            write.at + BEFORE >= *ordered && write.at <= heard + FENCE
-        })
-    }
-
     /// Records which servers are primary now.
     fn primaries_are(&mut self, now: Millis, primaries: &[&str]) {
         for host in primaries {
@@ -650,69 +592,6 @@ impl Oracles {
             }
         }
         self.primaries = primaries.iter().map(|&host| host.to_owned()).collect();
-    }
-}
-
-/// Records which acknowledged writes no server had that could have been promoted instead of `host`.
-fn record_unreplicated(world: &mut World, host: &str) {
-    let now = world.now;
-    let missing = world.cluster.missing_on(host);
-    if missing.is_empty() {
-        return;
-    }
-    let others: Vec<String> = world
-        .machines
-        .values()
-        .filter(|machine| machine.on && !machine.gate.is_closed() && machine.host != host)
-        .map(|machine| machine.host.clone())
-        .collect();
-    let promotable: Vec<String> = others
-        .into_iter()
-        .filter(|other| {
-            world
-                .cluster
-                .observe_server(other, other)
-                .is_ok_and(|server| {
-                    server.priority > 0 && matches!(server.role, Role::Replica { .. })
-                })
-        })
-        .collect();
-    for write in missing {
-        let isolated = world.oracles.isolated.iter().any(|(by, begin, end)| {
-            *by == world.cluster.host_name(write.by) && write.at > begin + FENCE && write.at < *end
-        });
-        let had = promotable
-            .iter()
-            .any(|other| world.cluster.contains(other, write.write));
-        if !had && !isolated && write.at <= now {
-            world.oracles.unreplicated.insert(write.write);
-        }
-    }
-}
-
-/// Records which writes are lost with the disk of a unit.
-///
-/// Three or more units have a write fence, so another unit has all writes of a single lost disk. There is no such
-/// guarantee with fewer units, or if a second disk is lost before the first one is filled again.
-pub fn disk_lost(world: &mut World, unit: u8) {
-    let now = world.now;
-    let Some(host) = world.host(unit).map(str::to_owned) else {
-        return;
-    };
-    let fenced = world
-        .oracles
-        .harmful
-        .last()
-        .is_some_and(|harm| harm.fenced && harm.begin == now);
-    let second = world
-        .oracles
-        .disk_lost_at
-        .replace(now)
-        .is_some_and(|at| now <= at + CONSEQUENCES);
-    if second || !fenced {
-        let only = world.cluster.only_on(&host);
-        let only = only.into_iter().map(|write| write.write);
-        world.oracles.vanished.extend(only);
     }
 }
 
@@ -739,24 +618,6 @@ pub fn taken_away(world: &mut World, unit: u8) {
     }
 }
 
-/// Records which writes no remaining unit has. A person is about to decide.
-pub fn may_be_given_up(world: &mut World) {
-    let staying: Vec<String> = world
-        .juju
-        .alive()
-        .iter()
-        .filter_map(|unit| world.host(*unit).map(str::to_owned))
-        .collect();
-    let lost = world.cluster.missing_on_all(&staying);
-    world.oracles.given_up = lost.into_iter().map(|write| write.write).collect();
-}
-
-/// Records that the person's order to continue without these writes was accepted.
-pub fn given_up(world: &mut World) {
-    let lost = std::mem::take(&mut world.oracles.given_up);
-    world.oracles.vanished.extend(lost);
-}
-
 /// Checks at intervals what does not depend on a hook.
 pub fn watch(world: &mut World) {
     let now = world.now;
@@ -777,12 +638,5 @@ pub fn watch(world: &mut World) {
     oracles.primaries_are(now, &cluster.primaries());
     if before != oracles.promoted.len() {
         trace.note(now, 110, || format!("primaries: {:?}", cluster.primaries()));
-        let promoted: Vec<String> = oracles.promoted[before..]
-            .iter()
-            .map(|(_, host)| host.clone())
-            .collect();
-        for host in promoted {
-            record_unreplicated(world, &host);
-        }
     }
 }

@@ -155,6 +155,21 @@ impl Process {
             })
     }
 
+    /// Returns whether a command changes a setting and does not reach the server.
+    fn loses_setting(&self, command: &[&[u8]]) -> bool {
+        matches!(command, [b"CONFIG", b"SET", name, ..] if *name != b"replica-priority")
+            && self.ctx.with(|world| {
+                let machine = world.machines.get(&self.unit);
+                let lost = machine.is_some_and(|it| it.loses_settings_until > world.now);
+                if lost {
+                    world.note_of(self.unit, 71, || {
+                        format!("a setting of valkey/{} times out", self.unit)
+                    });
+                }
+                lost
+            })
+    }
+
     fn is_spectator(&self) -> bool {
         self.purpose == Purpose::Spectator
     }
@@ -207,7 +222,7 @@ impl valkey::simulation::Network for Process {
     }
 
     fn ask(&self, to: &Endpoint, command: &[&[u8]]) -> Reply {
-        if self.dead.get() {
+        if self.dead.get() || self.loses_setting(command) {
             return Reply::Silence;
         }
         let changes = changes(command);

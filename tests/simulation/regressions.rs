@@ -14,6 +14,14 @@ fn holds(script: &str) {
     );
 }
 
+/// Runs a script and expects no violation, and that every acknowledged write is kept.
+fn loses_nothing(script: &str) {
+    let outcome = run::play(&script.parse().unwrap(), Deciders::real(), true, 0);
+    let text = outcome.text.join("\n");
+    assert_eq!(outcome.violations, [], "{text}\n{script}");
+    assert_eq!(outcome.lost.first(), None, "{text}\n{script}");
+}
+
 /// The unit waited as a replica of its own earlier address, and its Sentinel never learned the new one.
 #[test]
 fn a_single_unit_is_active_at_its_new_address() {
@@ -684,5 +692,77 @@ fn a_replica_whose_copy_was_not_on_disk_does_not_replace_newer_data() {
         let failed_at = outcome.harmed_at.last().unwrap();
         let early = outcome.lost.iter().find(|it| it.at + 1_500 < *failed_at);
         assert!(early.is_none(), "{text}\n{early:?}");
+    }
+}
+
+/// A replica that recovered without Juju became promotable before its other settings timed out. The watcher saw no
+/// reason to try again, so the server could become the primary without an append-only file.
+#[test]
+fn a_replica_that_recovers_without_juju_is_promotable_only_with_its_settings() {
+    let script = "seed=1 units=3 juju=4.0 mib=500
+         0 move-leader 0
+         60000 agent-away 1 120000
+         61000 lose-settings 1 40000
+         61000 kill-server 1";
+    let outcome = run::play(&script.parse().unwrap(), Deciders::real(), true, 0);
+    let text = outcome.text.join("\n");
+    assert!(outcome.violations.is_empty(), "{text}");
+    let (_, rest) = text.split_once("a setting of valkey/1 times out").unwrap();
+    let before_hooks = rest.split("valkey/1 begins").next().unwrap();
+    assert!(
+        before_hooks.contains("valkey/1 makes 10.0.0.2 promotable"),
+        "{text}"
+    );
+}
+
+/// The only unit that stayed lost its disk. One departing unit had the data and could not be promoted, and the other
+/// one waited for it and kept it from a majority.
+#[test]
+fn a_departing_unit_passes_the_only_copy_to_the_unit_that_stays() {
+    loses_nothing(
+        "seed=9353 units=3 juju=4.0
+         78455 remove-unit 2
+         78733 full-disk 0 32626
+         78770 lose-disk 0 5319
+         84461 remove-unit 1",
+    );
+}
+
+/// A replica was left without a majority and was no longer promotable. The primary returned first, started from files
+/// that lacked its last second, and overwrote the replica. In the last script it returns at another address.
+#[test]
+fn a_primary_that_lost_power_does_not_overwrite_a_replica_that_kept_running() {
+    for script in [
+        "seed=2042 units=3 juju=silent
+         23362 reboot 0 12849
+         23522 reboot 1 7593",
+        "seed=2617 units=3 juju=4.0
+         76546 kill-server 2
+         76775 cut-pair 2 0 18889
+         130945 reboot 1 12025
+         131061 cut-off 2 23293",
+        "seed=1825 units=3 juju=silent mib=500
+         8136 reboot 0 4267
+         27100 move-address 2 7880
+         27151 reboot 0 51516",
+    ] {
+        holds(script);
+    }
+}
+
+/// The hook failed at once because its server was just starting, or was about to be replaced.
+#[test]
+fn a_departing_unit_waits_for_its_silent_server() {
+    for script in [
+        "seed=398 units=3 juju=silent
+         83010 kill-server 1
+         83036 remove-unit 1
+         83146 reboot 0 52303",
+        "seed=2 units=3 juju=3.6
+         0 move-leader 0
+         60000 freeze-server 0 5901
+         60277 remove-unit 0",
+    ] {
+        holds(script);
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     faults,
     injected::{Decisions, Wrong},
     juju::{self, Juju, Life},
-    machine,
+    losses, machine,
     oracles::{self, Oracles, Violation},
     person,
     script::Script,
@@ -115,7 +115,7 @@ async fn live(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Ou
     begin(&ctx, script);
     run(&ctx, script, until).await;
     let outcome = ctx.with(|world| {
-        let lost = oracles::losses(world);
+        let lost = losses::check(world);
         oracles::gaps(world);
         let digest = world.trace.digest()
             ^ world.cluster.digest()

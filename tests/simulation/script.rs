@@ -118,6 +118,8 @@ faults! {
     AgentAway "agent-away" (unit: u8, duration: Millis);
     /// The watcher's calls to Juju are lost for a time.
     LoseWakeups "lose-wakeups" (unit: u8, duration: Millis);
+    /// For a time, the unit's commands that change a setting of its server time out, except for the priority.
+    LoseSettings "lose-settings" (unit: u8, duration: Millis);
     /// The unit's hook is killed after this number of further commands, which still take effect.
     KillHook "kill-hook" (unit: u8, after: u64);
     /// The answer to a command of the unit is lost, after this number of further ones. The command still takes effect.
@@ -151,13 +153,10 @@ faults! {
 /// The harm that a fault may do, according to the guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Harm {
-    /// The fault is planned, or does not affect data: no acknowledged write may be lost.
+    /// The fault is planned, or no failure of a server: it excuses no lost write.
     None,
-    /// The fault is unplanned: writes that no promotable replica had may be lost, within this many milliseconds after
-    /// its start.
+    /// The fault is unplanned and lasts this many milliseconds: writes that no promotable replica had may be lost.
     Writes(Millis),
-    /// A user's own action: all earlier writes are gone.
-    Everything,
 }
 
 impl Fault {
@@ -179,6 +178,7 @@ impl Fault {
             | Self::SlowReplication { duration, .. }
             | Self::AgentAway { duration, .. }
             | Self::LoseWakeups { duration, .. }
+            | Self::LoseSettings { duration, .. }
             | Self::DetachStorage { duration, .. } => *duration,
             Self::RebootAll { duration, apart } => *duration + *apart * 8,
             Self::SlowCopies { longer, duration } => *duration + *longer,
@@ -206,7 +206,6 @@ impl Fault {
             | Self::SetMinReplicas { .. }
             | Self::PlainFailover { .. }
             | Self::FullDisk { .. } => Harm::Writes(self.duration()),
-            Self::FlushAll {} => Harm::Everything,
             _ => Harm::None,
         }
     }

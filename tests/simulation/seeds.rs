@@ -89,7 +89,7 @@ fn seeds_keep_every_promise() {
     for (seed, what) in &failed {
         println!("seed {seed}: {what}");
     }
-    if let Some((seed, _)) = failed.first() {
+    if let Some((seed, _)) = failed.first().filter(|_| number("SIMULATE_KEEP").is_none()) {
         let (script, what) = shrink::shrink(&generate::script(*seed), Deciders::real());
         println!("the first of them, reduced ({what}):\n{script}");
     }

@@ -13,6 +13,7 @@ use super::{
     tools::{RELATION, Staged, apply},
 };
 use crate::{
+    losses,
     machine::{self, CHARM, STORAGE},
     oracles,
     process::{Process, Purpose},
@@ -188,6 +189,9 @@ pub fn environment(unit: u8, hook: Hook, ctx: &Ctx) -> Environment {
 /// that wait for this run.
 fn begin(world: &mut World, unit: u8, hook: Hook) -> Vec<tokio::sync::oneshot::Sender<i32>> {
     world.note_of(unit, 30, || format!("valkey/{unit} begins {hook:?}"));
+    if hook == Hook::StorageDetaching {
+        oracles::departure_begins(world, unit);
+    }
     let of = |world: &World, other: u8| {
         let known = &world.juju.units[&other];
         (known.bag.clone(), known.version)
@@ -223,7 +227,7 @@ fn begin(world: &mut World, unit: u8, hook: Hook) -> Vec<tokio::sync::oneshot::S
         (Hook::Exec, _) => return std::mem::take(&mut known.exec),
         (Hook::Confirm(source), _) => {
             known.action = Some(json!({"unit": format!("valkey/{source}"), "empty": known.empty}));
-            oracles::may_be_given_up(world);
+            losses::order_begins(world, source);
         }
         _ => {}
     }
@@ -249,6 +253,9 @@ fn conclude(
             known.confirm = None;
             known.action = None;
         }
+    }
+    if let Ended::Failed(why) = &ended {
+        oracles::hook_failed(world, unit, hook, why);
     }
     let (well, why) = match ended {
         Ended::Well => commit(world, unit, staged),
@@ -286,7 +293,7 @@ fn conclude(
             known.empty = failed.is_some() && !known.empty;
         }
         if well && failed.is_none() {
-            oracles::given_up(world);
+            losses::order_accepted(world);
         }
         world.note_of(unit, 36, || {
             format!("valkey/{unit} action ends {why} {failed:?}")
@@ -299,7 +306,6 @@ fn conclude(
         take_effect(world, unit, hook, script_now);
     } else {
         world.note_of(unit, 34, || format!("valkey/{unit} {hook:?} fails: {why}"));
-        world.oracles.hook_failed(now, unit, hook, &why);
         if let Some(known) = world.juju.units.get_mut(&unit) {
             let pause = known
                 .failed

@@ -14,6 +14,7 @@ use super::mail::Letter;
 use super::network::Network;
 use super::sentinel::{Sentinel, SentinelFile};
 use super::server::{Addr, Follow, Host, Link, Server, VERSION, second_before};
+use super::truth::Takeover;
 
 /// Time between two `fsync` of the log on a disk that is slow.
 const SLOW_FSYNC: Millis = 5_000;
@@ -117,6 +118,7 @@ pub struct Cluster {
     pub(super) mailed: u64,
     pub(super) processes: u32,
     pub(super) acknowledged: Vec<Acknowledged>,
+    pub(super) takeovers: Vec<Takeover>,
     pub(super) took: Millis,
     /// Rises with every announcement, start and end of a process.
     pub(super) stirred: u64,
@@ -150,6 +152,7 @@ impl Cluster {
             mailed: 0,
             processes: 0,
             acknowledged: Vec::new(),
+            takeovers: Vec::new(),
             took: 0,
             stirred: 0,
             stirred_on: 0,
@@ -630,6 +633,9 @@ impl Cluster {
             resumable: snapshot.is_some(),
         });
         let data = server.data;
+        if of.is_none() {
+            self.record_takeover(host, data);
+        }
         self.disturb(|all| {
             let machine = &mut all.hosts[host];
             machine.server = server;

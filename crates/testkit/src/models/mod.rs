@@ -36,3 +36,4 @@ mod waiting;
 pub use api::*;
 #[allow(unused_imports, reason = "each test target uses its own part")]
 pub use cluster::{Cluster, DiskContent, Stirred};
+pub use truth::{Holding, Takeover};

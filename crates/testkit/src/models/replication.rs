@@ -615,9 +615,11 @@ impl Cluster {
             return;
         }
         let id = self.random_id();
+        let data = self.histories.promote(self.hosts[host].server.data, id);
+        self.record_takeover(host, data);
         let server = &mut self.hosts[host].server;
         server.earlier = Some((server.data.branch, server.data.offset + 1));
-        server.data = self.histories.promote(server.data, id);
+        server.data = data;
         server.backlog_from = server.backlog_from.or(Some(server.data.offset + 1));
         server.follow = None;
         server.attached.clear();

@@ -1,10 +1,101 @@
 //! The truth about the data, which nobody inside can see: for oracles.
 
-use super::api::{Acknowledged, WriteId};
+use super::api::{Acknowledged, Millis, WriteId};
 use super::cluster::{Cluster, DiskContent};
 use super::data::Data;
+use super::server::Host;
+
+/// What a machine held at one moment, in memory or on disk.
+#[derive(Debug, Clone, Copy)]
+pub struct Holding {
+    /// The machine, as [`Cluster::host_name`] numbers them.
+    pub machine: usize,
+    /// Whether its server ran as a replica that may be promoted.
+    pub promotable: bool,
+    /// Whether its server answered the machine from which this was seen.
+    pub answers: bool,
+    data: Data,
+}
+
+/// The moment in which a server was promoted, or started as a primary.
+#[derive(Debug, Clone)]
+pub struct Takeover {
+    /// When.
+    pub at: Millis,
+    /// The new primary, and whether it was promotable.
+    pub by: Holding,
+    /// The other machines, as the new primary could have seen them.
+    pub others: Vec<Holding>,
+}
 
 impl Cluster {
+    /// Records that the server of `host` is about to become a primary with `data`.
+    pub(super) fn record_takeover(&mut self, host: Host, data: Data) {
+        self.takeovers.push(Takeover {
+            at: self.now,
+            by: self.holding(host, host, data),
+            others: self.holdings_around(host),
+        });
+    }
+
+    fn holding(&self, from: Host, host: Host, data: Data) -> Holding {
+        let server = &self.hosts[host].server;
+        let is_replica = server.process.is_some() && !server.is_primary() && !server.is_loading();
+        Holding {
+            machine: host,
+            promotable: is_replica && server.priority > 0,
+            answers: server.works() && self.net.open(from, host),
+            data,
+        }
+    }
+
+    /// Returns what the machines other than `machine` hold now.
+    pub fn holdings_around(&self, machine: usize) -> Vec<Holding> {
+        (0..self.hosts.len())
+            .filter(|other| *other != machine)
+            .filter_map(|other| Some(self.holding(machine, other, self.held(other)?)))
+            .collect()
+    }
+
+    /// Returns whether a machine held a write.
+    pub fn had(&self, holding: &Holding, write: WriteId) -> bool {
+        self.histories.contains(holding.data, write)
+    }
+
+    /// Returns the number of the machine that has this address now.
+    pub fn machine_number(&self, name: &str) -> usize {
+        self.host(name)
+    }
+
+    /// Returns every takeover so far, oldest first.
+    pub fn takeovers(&self) -> &[Takeover] {
+        &self.takeovers
+    }
+
+    /// Returns the takeovers that led to the data of `name` and left a write behind, oldest first.
+    pub fn takeovers_without(&self, name: &str, write: WriteId) -> Vec<&Takeover> {
+        let (Some(held), Some(place)) = (self.held(self.host(name)), self.histories.place(write))
+        else {
+            return Vec::new();
+        };
+        let (kept, lost) = (self.histories.covered(held), self.histories.covered(place));
+        let left_behind = |takeover: &&Takeover| {
+            let branch = takeover.by.data.branch;
+            kept[branch].is_some() && lost[branch].is_none() && !self.had(&takeover.by, write)
+        };
+        self.takeovers.iter().filter(left_behind).collect()
+    }
+
+    /// Returns whether the server of `name` adds its writes to the append-only file.
+    pub fn logs_writes(&self, name: &str) -> bool {
+        self.hosts[self.host(name)].server.append_only
+    }
+
+    /// Returns `min-replicas-to-write` of the server of `name`.
+    pub fn min_replicas(&self, name: &str) -> u64 {
+        self.hosts[self.host(name)].server.min_replicas
+    }
+
     /// Returns the acknowledged writes that the machine `name` holds and no other does, running or not.
     pub fn only_on(&self, name: &str) -> Vec<Acknowledged> {
         let own = self.host(name);
