@@ -15,7 +15,7 @@ use crate::{
 };
 use planner::{Observation, UnitName, numbers::majority, peer_data::BootstrapReason};
 use valkey::{
-    Endpoint,
+    Endpoint, ServerClient, ValkeyError,
     configuration::{AFTER_SYNC, TLS_REPLICATION},
     limits::{SENTINEL_PORT, SERVER_PORT},
     switchover::{self, SwitchoverPlan, SwitchoverRecord},
@@ -33,19 +33,30 @@ pub(super) async fn set_promotable(ctx: &Context, promotable: bool) -> anyhow::R
         switchover::acknowledge_now(&server, credentials(ctx)?).await;
         // A server that may become the primary has to log its writes, even if no hook runs. This comes first, because
         // the watcher tries again only until the priority is set.
-        for (name, value) in &settings::wanted(ctx).await.runtime {
-            if AFTER_SYNC.contains(&name.as_str()) {
-                match client.config_set(&[(name, value)]).await {
-                    Err(error) if error.is_silent() => return Err(error.into()),
-                    // A replica without a log is still better than none.
-                    answer => refusal = refusal.and(answer),
-                }
-            }
-        }
+        refusal = apply_after_sync(ctx, &client).await?;
     }
     let priority = if promotable { "100" } else { "0" };
     client.config_set(&[("replica-priority", priority)]).await?;
     Ok(refusal?)
+}
+
+/// Applies the settings that a replica gets once it has its data. Returns the first refusal, and fails if the server is
+/// silent.
+async fn apply_after_sync(
+    ctx: &Context,
+    client: &ServerClient,
+) -> anyhow::Result<Result<(), ValkeyError>> {
+    let mut refusal = Ok(());
+    for (name, value) in &settings::wanted(ctx).await.runtime {
+        if AFTER_SYNC.contains(&name.as_str()) {
+            match client.config_set(&[(name, value)]).await {
+                Err(error) if error.is_silent() => return Err(error.into()),
+                // A replica without a log is still better than none.
+                answer => refusal = refusal.and(answer),
+            }
+        }
+    }
+    Ok(refusal)
 }
 
 /// Applies the settings that a running server and Sentinel can change.
@@ -229,6 +240,13 @@ pub(super) async fn promote(
     let mut plan = plan(seen, endpoint(&old, SERVER_PORT)?, to, false)?;
     // The planner chooses a departing unit only if it has the best copy. It switches over before it leaves.
     plan.leaving.retain(|departing| *departing != plan.to);
+    // A replica that was never made promotable may write no log yet, and no hook may come to change that.
+    if seen.server(to).is_some_and(|server| server.priority == 0) {
+        let client = server_client(plan.to.host(), credentials(ctx)?).await?;
+        if let Err(error) = apply_after_sync(ctx, &client).await? {
+            warn!(unit = %to, %error, "The next primary rejects a setting");
+        }
+    }
     let record = switchover::promote_best(&plan, credentials(ctx)?).await?;
     finish(ctx, seen, &record, false).await
 }

@@ -315,11 +315,13 @@ impl Loss<'_> {
     /// A promotable replica has to be the best of those that answer. Any other server takes over after an outage, and
     /// has to be the best of all copies whose machine has not stayed away.
     fn check_choice(&self) -> Result<(), String> {
-        let after_outage = !self.takeover.by.promotable && !self.was_not_synced();
+        let after_outage =
+            !self.takeover.by.promotable && !self.crashed_soon(self.takeover.by.machine);
+        let is_known = |it: &Holding| !self.crashed_soon(it.machine) && !self.stayed_away(it);
         let is_better = |other: &&Holding| {
             self.had(other)
                 && (other.promotable && self.was_available(other)
-                    || after_outage && !self.stayed_away(other))
+                    || after_outage && is_known(other))
         };
         self.takeover
             .others
@@ -346,10 +348,9 @@ impl Loss<'_> {
         holding.answers && !self.faults_of(holding.machine).any(just_back)
     }
 
-    /// Returns whether the new primary had crashed before the write could reach its disk. No record of a position tells
-    /// which files have such a write.
-    fn was_not_synced(&self) -> bool {
-        let machine = self.takeover.by.machine;
+    /// Returns whether a server crashed before the write was certain to be on its disk. No record of a position tells
+    /// whether its files have such a write.
+    fn crashed_soon(&self, machine: usize) -> bool {
         self.faults_of(machine).any(|harm| {
             let mut slow_disks = self.world.oracles.excuses.slow_disks.iter();
             let slow = slow_disks.any(|(slow, begin, end)| {

@@ -766,3 +766,15 @@ fn a_departing_unit_waits_for_its_silent_server() {
         holds(script);
     }
 }
+
+/// A replica was promoted right after its copy, before any hook had switched its append-only file on.
+#[test]
+fn a_replica_that_was_never_promotable_gets_its_log_before_it_is_promoted() {
+    holds(
+        "seed=2350 units=3 juju=4.0 mib=500
+         89809 freeze-server 0 7365
+         90088 detach-storage 2 48128
+         90160 remove-unit 2
+         103156 kill-server 1",
+    );
+}
