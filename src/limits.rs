@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+// Earlier releases had these here.
+#[doc(hidden)]
+pub use crate::former_paths::limits::*;
+
 // --- Juju -----------------------------------------------------------------------------------
 
 /// Interval at which a running hook forwards its log lines to Juju.

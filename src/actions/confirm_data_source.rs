@@ -12,14 +12,14 @@ use crate::{
     observe,
 };
 use juju::hook_tools::LogLevel;
-use planner::{
-    Intent, Observation, Step, UnitName,
-    data_source::{Order, decide},
-    observation::Process,
-};
+use planner::{Intent, Observation, Step, UnitName, observation::Process};
 use workload::Backend as _;
 
 use super::answer::{Answer, with_unit_names};
+
+// Earlier releases had these here.
+#[doc(hidden)]
+pub use planner::data_source::{Order, decide};
 
 /// The result of the action.
 #[derive(Debug, Serialize)]

@@ -146,5 +146,11 @@ pub use self::{
     },
 };
 
+// Earlier releases used these names.
+#[doc(hidden)]
+pub use self::processes::{
+    keep_watching_if_active as watch_who_still_serves, update_sentinel_settings as take_up,
+};
+
 /// Mode of files that contain passwords or the charm's state.
 pub(crate) const PRIVATE: u32 = 0o600;

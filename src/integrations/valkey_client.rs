@@ -216,6 +216,10 @@ pub async fn names_previous_primary(ctx: &Context, seen: &Observation) -> Option
     redis_interface::names_previous_primary(ctx, seen).await
 }
 
+// Earlier releases used this name.
+#[doc(hidden)]
+pub use self::names_previous_primary as names_former_primary;
+
 /// Updates the answers within an action.
 async fn answer_all(ctx: &Context, seen: &Observation) {
     let Some(endpoints) = Endpoints::of(ctx, seen) else {

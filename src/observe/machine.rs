@@ -249,6 +249,7 @@ pub(super) async fn observe(
             .and_then(|identity| identity.position.as_ref())
             .is_some_and(|position| position.clean);
         let logged = data.append_only && ctx.options.persistence == Persistence::Aof;
+        local.outdated_data = data.log_is_outdated && !clean;
         if let Some(identity) = &mut local.identity
             && local.server == Process::Stopped
         {

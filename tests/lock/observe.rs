@@ -263,6 +263,7 @@ pub fn observation(world: &World, me: Id, hook: &Hook, mine: &Bag) -> Observatio
             Storage::Ready
         },
         local: Local {
+            outdated_data: false,
             address: host(me),
             server: process(own.server),
             sentinel: process(own.sentinel),

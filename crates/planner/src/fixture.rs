@@ -274,6 +274,7 @@ pub fn seen(text: &str) -> Observation {
         users: Users::Ready,
         storage: Storage::Ready,
         local: Local {
+            outdated_data: false,
             address: host(me),
             server: if mine.server_stopped {
                 Process::Stopped

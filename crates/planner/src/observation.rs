@@ -157,6 +157,10 @@ pub struct Local {
     pub has_data: bool,
     /// Whether that data set is complete: saved at a clean shutdown, or logged write by write.
     pub complete_data: bool,
+    /// Whether the server had not written a full sync to disk when it crashed. This is only for the output of `plan`:
+    /// decisions use the recorded position, which is corrected for it.
+    #[serde(default)]
+    pub outdated_data: bool,
     /// Whether the data set is so large that loading it takes longer than promoting a replica.
     pub slow_to_load: bool,
     /// Whether Sentinel's own file exists.
@@ -189,6 +193,7 @@ impl Local {
             identity: None,
             has_data: false,
             complete_data: false,
+            outdated_data: false,
             slow_to_load: false,
             has_sentinel_file: false,
             sentinel_file: SentinelFile {

@@ -103,11 +103,32 @@ exist! {
     valkey_operator::juju::pod: RESOLV_CONF pod_name;
     valkey_operator::kubernetes: Access ApiError Change Report Role Wanted application_of_unit compare keep pod_of_host
         pod_of_unit;
-    valkey_operator::limits: FILE_TIME_GRAIN FROZEN_ASK_LIMIT FROZEN_SILENCE GOAL_STATE_TRIES HISTORY_MAX
-        INSTALL_RETRY_PAUSE LEADERSHIP_ASSURED LEASE_CONFIRM_LIMIT LEASE_RENEWAL LEASE_TTL LEAVE_LIMIT
-        LOST_TAIL_BYTES_MAX POLL_MAX POLL_MIN PROMOTABLE_LIMIT RECORD_BEHIND_MAX SERVER_START_LIMIT SERVICES_PERIOD
-        SLOW_TO_LOAD_BYTES SWITCHOVER_READY_LIMIT SWITCHOVER_SETTLE_LIMIT WAKE_RETRY_MAX WAKE_SPACING WATCH_PERIOD
-        WATCH_RESTART_MAX;
+    valkey_operator::limits: ACCEPT_QUEUE_MIN ADDRESSES_MAX ANNOUNCE_LIMIT API_ACCOUNT_FILE_BYTES_MAX
+        API_ANSWER_BYTES_MAX API_CALL_TIMEOUT API_CONNECT_TIMEOUT API_KEEP_LIMIT API_REASON_LETTERS_MAX API_ROUNDS_MAX
+        APT_INSTALL_LIMIT APT_LOCK_LIMIT APT_OUTPUT_BYTES APT_UPDATE_LIMIT ARCHIVE_DEPTH_MAX ARCHIVE_FILES_MAX
+        CLIENTS_KILLED_MAX COMMAND_TIMEOUT CONNECT_TIMEOUT DETECTION_DEFAULT DETECTION_MAX DETECTION_MIN
+        FAILOVER_TIMEOUT FAREWELL_LIMIT FENCE_CLOSED_FOR FENCE_CONFIRMED_FOR FENCE_HELD FENCE_HELD_MAX FENCING_LAG_MAX
+        FENCING_MARGIN FILE_READ_BYTES_MAX FILE_TIME_GRAIN FLAGS_MAX FORGET_LIMIT FREEZE_NOTICED FREE_SPACE_MARGIN_BYTES
+        FROZEN_ASK_LIMIT FROZEN_LOOK FROZEN_SILENCE GOAL_STATE_TRIES HANDOVER_LOOK_LIMIT HANDOVER_PAUSE_LIMIT
+        HANDOVER_POLL HANDOVER_PROOF_LIMIT HANDOVER_VOTE_ATTEMPTS HISTORY_MAX HOOK_TOOL_ARGUMENT_BYTES_MAX
+        HOOK_TOOL_OUTPUT_BYTES_MAX HOOK_TOOL_STDERR_BYTES_MAX HOOK_TOOL_TIMEOUT HOST_NAME_MAX_BYTES INSTALL_RETRY_PAUSE
+        JOURNAL_LINES JOURNAL_LINES_TOLD JUJU_EXEC_OUTPUT_BYTES_MAX JUJU_EXEC_TIMEOUT KEPT_SETS_MAX KILL_WAIT
+        LEADERSHIP_ASSURED LEASE_CONFIRM_LIMIT LEASE_KEY LEASE_RENEWAL LEASE_TTL LEAVE_LIMIT LOG_BYTES_MAX
+        LOG_TAIL_BYTES LOOKS_MAX LOST_TAIL_BYTES_MAX MEMBERSHIP_POLL MEMORY_LIMIT_MIN_BYTES MONITOR_NAME OFFLINE_LOOKS
+        OPEN_FILES_MAX ORPHAN_DRAIN_LIMIT ORPHAN_STILL PARALLEL_SYNCS PASSWORD_LENGTH PASSWORD_MAX_BYTES PASS_LIMIT
+        PASS_LIMIT_FOREIGN PEBBLE_ANSWER_BYTES_MAX PEBBLE_CALL_LIMIT PEBBLE_CHECK_FAILURES PEBBLE_CHECK_LIMIT
+        PEBBLE_CHECK_PERIOD PEBBLE_EXEC_MARGIN PEBBLE_EXEC_OUTPUT_BYTES_MAX PEBBLE_LOG_LINES PEBBLE_PART_BYTES
+        PEBBLE_POLL PEBBLE_STREAM_LIMIT PEBBLE_WAIT_STEP POD_GRACE_LIMIT POD_STOP_LIMIT POLL_MAX POLL_MIN PRIORITY_NEVER
+        PRIORITY_PROMOTABLE PROMOTABLE_LIMIT PROMOTABLE_LOOK RECORD_BEHIND_MAX REPLICAS_MAX REPLICA_BUFFER_MIN_BYTES
+        REPLICA_BUFFER_SOFT_FOR REPLY_WORD_MAX_BYTES REPL_BACKLOG_DEFAULT_MAX_BYTES REPL_BACKLOG_DEFAULT_MIN_BYTES
+        REPL_BACKLOG_MIN_BYTES REPL_PING_PERIOD REPL_TIMEOUT RESET_PROOF_LIMIT SENTINELS_MAX SENTINEL_HELLO_PERIOD
+        SENTINEL_HELLO_PERIOD_NAMED SENTINEL_INFO_PERIOD SENTINEL_MEMORY_MAX_BYTES SENTINEL_PING_PERIOD SENTINEL_PORT
+        SENTINEL_TILT_PERIOD SENTINEL_WRITE_TIMEOUT SERVER_PORT SERVER_START_LIMIT SERVER_STOP_LIMIT
+        SERVER_VERSION_TIMEOUT SERVICES_PERIOD SERVICE_POLL SERVICE_RESTART_PAUSE SERVICE_START_LIMIT
+        SHUTDOWN_REPLICA_WAIT SHUTDOWN_RETRY SLOW_TO_LOAD_BYTES SMALL_STOP_LIMIT START_GATE_LIMIT START_PERMIT_LIMIT
+        START_SETTLE STOP_MARGIN SWITCHOVER_READY_LIMIT SWITCHOVER_SETTLE_LIMIT SYSTEMCTL_LIMIT TARGET_SILENCE_MAX_S
+        TCP_KEEPALIVE UNPACK_LIMIT USER_TOOL_LIMIT VOTE_EPOCH_STEP VOTE_PATIENCE WAKE_RETRY_MAX WAKE_SOON WAKE_SPACING
+        WATCH_MEMORY_MAX_BYTES WATCH_PERIOD WATCH_RESTART_MAX WATCH_SILENCE_MAX WORD_MAX_BYTES;
     valkey_operator::logging: LOG_VARIABLE init;
     valkey_operator::observer: begin endpoint look refresh_leaving sentinel_client server_client;
     valkey_operator::planner: Intent OUTAGE_PATIENCE_MS Observation Plan Reason Severity Step UnitName bytes give_up
@@ -261,7 +282,7 @@ exist! {
     valkey_operator::actions: run verify_now;
     valkey_operator::actions::answer: Answer Format print unit_parameter with_unit_names;
     valkey_operator::actions::backups: run;
-    valkey_operator::actions::confirm_data_source: run;
+    valkey_operator::actions::confirm_data_source: Order decide run;
     valkey_operator::actions::failover_history: answer;
     valkey_operator::actions::fault_tolerance: FaultTolerance;
     valkey_operator::actions::import_data: run;
@@ -276,7 +297,7 @@ exist! {
     valkey_operator::apply: delete_passwords end_server ended_client_users ended_users keep_sentinel_users
         kept_sentinel_users kept_users kept_users_with note_units prepare_server read_sentinel_users read_server_users
         record_position refresh_watch renew_server_users renew_unit_files set_patience start_charm_service start_watch
-        step stop_charm_services stop_sentinel write_sentinel_users write_server_users;
+        step stop_charm_services stop_sentinel take_up watch_who_still_serves write_sentinel_users write_server_users;
     valkey_operator::backups: run;
     valkey_operator::clients: endpoint sentinel_client server_client;
     valkey_operator::context: Context JujuState PEERS REDIS STORAGE WORKLOAD_VARIABLE WatchFile shown unix_now;
@@ -292,7 +313,7 @@ exist! {
     valkey_operator::integrations::redis_interface: keep;
     valkey_operator::integrations::tls: announce announcement files_for_start is_announced keep;
     valkey_operator::integrations::tls::members: trust;
-    valkey_operator::integrations::valkey_client: change_passwords follow_primary keep;
+    valkey_operator::integrations::valkey_client: change_passwords follow_primary keep names_former_primary;
     valkey_operator::limits: AUTHORITY_DAYS BACKUP_ACTION_LIMIT BACKUP_FAILURE_SHOWN BACKUP_ID_TRIES BACKUP_NICENESS
         BACKUP_PAUSE_MIN BACKUP_POLL BACKUP_PROGRESS_PERIOD BACKUP_REPLICA_LAG_MAX BACKUP_REQUEST_LIMIT BACKUP_RETRY_MAX
         BACKUP_SURVEY_PERIOD BACKUP_TEXT_MAX BACKUP_TIDY_LIMIT CERTIFICATE_DAYS CERTIFICATE_RENEWAL_DAYS
