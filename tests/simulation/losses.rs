@@ -301,7 +301,7 @@ impl Loss<'_> {
                 });
                 match spared {
                     Some(it) => {
-                        why = format!("although {} had them and did not fail", self.host(it))
+                        why = format!("although {} had them and did not fail", self.host(it));
                     }
                     None => return Ok(()),
                 }
