@@ -544,8 +544,7 @@ pub fn destroy(model: &Model, no_prompt: bool) -> Done {
     if !no_prompt && std::io::stdin().is_terminal() {
         confirm_destroy(model)?;
     }
-    model.order(&Request::Destroy)?;
-    until_stopped(model)?;
+    model.destroy()?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 
 use crate::api::{Request, Response};
 use crate::limits::{
-    ANSWER_TIMEOUT, DISK_FREE_MIN, LINE_MAX, POLL, SOCKET_PATH_MAX, START_TIMEOUT,
+    ANSWER_TIMEOUT, DISK_FREE_MIN, END_TIMEOUT, LINE_MAX, POLL, SOCKET_PATH_MAX, START_TIMEOUT,
 };
 
 /// Name of the engine's socket in the state directory.
@@ -68,14 +68,28 @@ impl Model {
     ///
     /// If the engine cannot be started or reached, or refuses.
     pub fn ask_or_begin(&self, request: &Request) -> Result<Response> {
-        let stream = match self.connect() {
-            Ok(stream) => stream,
-            Err(_) => self.start()?,
-        };
-        match exchange(stream, request)? {
-            Response::Error(text) => Err(anyhow!(text)),
-            response => Ok(response),
-        }
+        answer(self.connect_or_start()?, request)
+    }
+
+    /// Destroys the model, and returns when the engine's process has ended.
+    ///
+    /// # Errors
+    ///
+    /// Like [`Model::ask_or_begin`], or if the engine does not end.
+    pub fn destroy(&self) -> Result<()> {
+        let mut stream = self.connect_or_start()?;
+        let shared = stream.try_clone().context("cannot share a connection")?;
+        answer(shared, &Request::Destroy)?;
+        // The engine's socket goes with the state directory, but this connection ends only with its process.
+        stream
+            .set_read_timeout(Some(END_TIMEOUT))
+            .and_then(|()| std::io::copy(&mut stream, &mut std::io::sink()))
+            .map(drop)
+            .with_context(|| format!("cannot end the engine within {} s", END_TIMEOUT.as_secs()))
+    }
+
+    fn connect_or_start(&self) -> Result<UnixStream> {
+        self.connect().or_else(|_| self.start())
     }
 
     /// Asks for something that is only done, not answered with more.
@@ -232,5 +246,13 @@ fn last_words(log: &Path) -> String {
         String::new()
     } else {
         format!("; its last words:\n{}", last.join("\n"))
+    }
+}
+
+/// Sends a request, and turns a refusal into an error.
+fn answer(stream: UnixStream, request: &Request) -> Result<Response> {
+    match exchange(stream, request)? {
+        Response::Error(text) => Err(anyhow!(text)),
+        response => Ok(response),
     }
 }
