@@ -196,13 +196,14 @@ fn full_disks_memory_and_connections_cause_their_alerts() {
         "ValkeyMemoryAlmostFull ValkeyTooManyConnections",
         |world, now| {
             let connect = |_| world.model.server(now.primary.address).unwrap();
-            let mut clients: Vec<_> = (0..90).map(connect).collect();
+            // These alone are enough for the alert, because the writers come and go while the memory is full.
+            let mut clients: Vec<_> = (0..185).map(connect).collect();
             clients[0]
                 .call(&["SETRANGE", "large", "16000000", "x"])
                 .unwrap();
             world
                 .model
-                .configure(&[("maxmemory", "16mb"), ("maxclients", "100")]);
+                .configure(&[("maxmemory", "16mb"), ("maxclients", "200")]);
             clients
         },
         |world, _| {

@@ -123,7 +123,10 @@ async fn members_are_listed_by_their_announced_addresses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_of_another_application_cannot_log_in() {
-    let (ours, theirs) = (Cluster::start(2).await, Cluster::start(1).await);
+    let (ours, theirs) = (
+        Cluster::without_failovers(2).await,
+        Cluster::without_failovers(1).await,
+    );
     let user = InternalUser::CharmedOperator;
     let refused = ServerClient::connect(
         &ours.nodes[0].server,

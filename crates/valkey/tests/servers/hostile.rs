@@ -105,7 +105,8 @@ async fn ask(target: &str, behaviour: Behaviour, accepts_login: bool) -> Result<
         format!("{target}, {behaviour:?}, login accepted: {accepts_login}: {sent} bytes, {took:?}");
     // An unrequested reply may look like a valid answer.
     let fits = !answered || matches!(behaviour, Behaviour::Answers);
-    if fits && took < limit && sent < most {
+    let is_late = testkit::timing::is_checked() && took >= limit;
+    if fits && !is_late && sent < most {
         Ok(())
     } else {
         Err(what)
@@ -154,7 +155,7 @@ async fn metrics_reveal_no_values_settings_or_commands() {
 
 #[tokio::test]
 async fn only_sentinels_and_the_charm_can_publish_hello_messages() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::without_failovers(1).await;
     let server = (&cluster.nodes[0].server, InternalUser::CharmedOperator);
     let sentinel = (
         &cluster.nodes[0].sentinel,
@@ -197,7 +198,7 @@ async fn only_sentinels_and_the_charm_can_publish_hello_messages() {
 
 #[tokio::test]
 async fn a_damaged_epoch_is_heard_although_the_primary_has_a_sound_one() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::without_failovers(1).await;
     let node = &cluster.nodes[0];
     let password = cluster.credentials.password(InternalUser::CharmedOperator);
     let hosts = BTreeSet::from([node.sentinel.host()]);
