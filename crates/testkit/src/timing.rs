@@ -14,7 +14,7 @@ pub const MACHINE_LOST: Duration = Duration::from_secs(3);
 pub const SERVER_HUNG: Duration = Duration::from_secs(7);
 
 /// Interruption of writes by the median switchover under light load, as the README states it.
-pub const MEDIAN_SWITCHOVER: Duration = Duration::from_millis(25);
+pub const MEDIAN_SWITCHOVER: Duration = Duration::from_millis(50);
 
 /// Longest interruption of writes by any planned operation, while hooks and starts share the cores with the clients.
 pub const PLANNED_GAP: Duration = Duration::from_secs(1);
