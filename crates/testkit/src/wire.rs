@@ -99,6 +99,13 @@ impl Wire {
         })
     }
 
+    /// Changes the timeout of each request and reply.
+    pub fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+        let stream = self.stream.get_ref();
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))
+    }
+
     /// Logs in on an existing connection. `timeout` applies to each reply.
     pub fn over(
         stream: TcpStream,

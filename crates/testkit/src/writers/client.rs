@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(5);
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The same for a client that keeps its connection: longer than any fault lasts.
 const STUBBORN: Duration = Duration::from_secs(60);
-/// Timeout of a connection, and of a question to a Sentinel. The client then tries the next one.
+/// Timeout of a connection, a login, and a question to a Sentinel. A frozen machine still accepts connections.
 const ASKING: Duration = Duration::from_millis(300);
 /// How long the replicas get to confirm a write, in milliseconds.
 const CONFIRM: &str = "100";
@@ -198,17 +198,13 @@ impl Client {
         if !self.runs() {
             return Err(io::Error::other("told to stop"));
         }
-        let mut wire = Wire::over(
-            stream,
-            "charmed-operator",
-            &access.server_password,
-            patience,
-        )?;
+        let mut wire = Wire::over(stream, "charmed-operator", &access.server_password, ASKING)?;
         let checks_role = !matches!(self.kind, Kind::Knows(_) | Kind::Insists(_));
         if checks_role && !wire.is_primary()? {
             return Err(io::Error::other(format!("{address} is not the primary")));
         }
         act_as_client(&mut wire)?;
+        wire.set_timeout(patience)?;
         Ok((address.ip(), wire))
     }
 }
