@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use valkey::limits::CLIENTS_RESERVED;
+use valkey::limits::{CLIENTS_RESERVED, SENTINEL_CLIENTS_MEMORY_BYTES};
 use valkey::room::Room;
 use valkey::{Endpoint, ServerClient};
 
@@ -114,11 +114,12 @@ async fn keep(mut room: Room) {
     }
 }
 
-fn memory_mib(process: u32) -> u64 {
+/// Returns the most memory that a process has ever had resident.
+fn peak_resident_mib(process: u32) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
     let line = text
         .lines()
-        .find(|line| line.starts_with("VmRSS:"))
+        .find(|line| line.starts_with("VmHWM:"))
         .unwrap();
     let kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
     kib / 1024
@@ -156,7 +157,8 @@ async fn clients_without_a_password_neither_lock_out_others_nor_exhaust_memory()
     let everything = usize::try_from(CLIENTS + CLIENTS_RESERVED).unwrap();
     let processes = [&node.server_process, &node.sentinel_process]
         .map(|process| process.as_ref().unwrap().id());
-    let before = processes.map(memory_mib);
+    let before = processes.map(peak_resident_mib);
+    let counter = server.clone();
     let attacks = [&node.server, &node.sentinel].map(|at| {
         let connections = Attack::with_connections(at, everything, "");
         (connections, Attack::with_requests(at))
@@ -168,7 +170,7 @@ async fn clients_without_a_password_neither_lock_out_others_nor_exhaust_memory()
         )
     });
     tokio::time::sleep(A_WHILE).await;
-    let mut most = before;
+
     for _ in 0..8 {
         let begun = Instant::now();
         eventually("a client can connect to the server", ADMITTED, || {
@@ -180,13 +182,22 @@ async fn clients_without_a_password_neither_lock_out_others_nor_exhaust_memory()
         })
         .await;
         println!("connected to both after {:?}", begun.elapsed());
-        let now = processes.map(memory_mib);
-        most = [most[0].max(now[0]), most[1].max(now[1])];
     }
+    let most = processes.map(peak_resident_mib);
     println!("memory of server and Sentinel in MiB: {before:?}, at most {most:?}");
-    // What the clients may use, and some for the process itself.
-    let [server, sentinel] = most;
-    assert!(server < 170 && sentinel < 145, "{before:?} to {most:?}");
+    let limit = counter.config_get(&["maxmemory-clients"]).await.unwrap();
+    let limit_mib = limit["maxmemory-clients"].parse::<u64>().unwrap() >> 20;
+    let (_, info) = counter.statistics().await.unwrap();
+    let used = testkit::wire::info_field(&info, "used_memory_peak").unwrap();
+    let used_mib = used.parse::<u64>().unwrap() >> 20;
+    assert!(used_mib < limit_mib + 8, "{used_mib} of {limit_mib} MiB");
+    // The allocator adds a page to each block of replies, and keeps the pages of a closed connection for ten seconds
+    // while the next connection fills new ones. So a buffer costs up to twice its size.
+    let limits = [limit_mib, SENTINEL_CLIENTS_MEMORY_BYTES >> 20];
+    for process in 0..2 {
+        let bound = before[process] + 2 * limits[process];
+        assert!(most[process] < bound, "{before:?} to {most:?}");
+    }
     guards.abort();
     drop(attacks);
 }
