@@ -191,11 +191,11 @@ async fn clients_without_a_password_neither_lock_out_others_nor_exhaust_memory()
     let used = testkit::wire::info_field(&info, "used_memory_peak").unwrap();
     let used_mib = used.parse::<u64>().unwrap() >> 20;
     assert!(used_mib < limit_mib + 8, "{used_mib} of {limit_mib} MiB");
-    // The allocator adds a page to each block of replies, and keeps the pages of a closed connection for ten seconds
-    // while the next connection fills new ones. So a buffer costs up to twice its size.
+    // The allocator adds a page of 4 KiB to each block of 20 KiB, and keeps the pages of a closed connection for ten
+    // seconds while the next connection fills new ones. So a buffer costs up to 2 × 1.2 times its size.
     let limits = [limit_mib, SENTINEL_CLIENTS_MEMORY_BYTES >> 20];
     for process in 0..2 {
-        let bound = before[process] + 2 * limits[process];
+        let bound = before[process] + limits[process] * 12 / 5;
         assert!(most[process] < bound, "{before:?} to {most:?}");
     }
     guards.abort();
