@@ -192,6 +192,8 @@ impl Client {
             }
         };
         let stream = TcpStream::connect_timeout(&address, ASKING)?;
+        // The kernel would go on sending a write that the client has given up, and deliver it while the data is compared.
+        rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO))?;
         if matches!(self.kind, Kind::Insists(_)) {
             *lock(&self.current) = Some(stream.try_clone()?);
         }

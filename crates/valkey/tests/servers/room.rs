@@ -114,17 +114,6 @@ async fn keep(mut room: Room) {
     }
 }
 
-/// Returns the most memory that a process has ever had resident.
-fn peak_resident_mib(process: u32) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
-    let line = text
-        .lines()
-        .find(|line| line.starts_with("VmHWM:"))
-        .unwrap();
-    let kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    kib / 1024
-}
-
 /// Starts a primary and its Sentinel with low connection limits.
 async fn small_cluster() -> Cluster {
     let mut cluster = Cluster::empty();
@@ -155,10 +144,7 @@ async fn clients_without_a_password_neither_lock_out_others_nor_exhaust_memory()
     let node = &cluster.nodes[0];
     let (server, sentinel) = (cluster.server(0).await, cluster.sentinel(0).await);
     let everything = usize::try_from(CLIENTS + CLIENTS_RESERVED).unwrap();
-    let processes = [&node.server_process, &node.sentinel_process]
-        .map(|process| process.as_ref().unwrap().id());
-    let before = processes.map(peak_resident_mib);
-    let counter = server.clone();
+    let counters = (server.clone(), sentinel.clone());
     let attacks = [&node.server, &node.sentinel].map(|at| {
         let connections = Attack::with_connections(at, everything, "");
         (connections, Attack::with_requests(at))
@@ -171,6 +157,7 @@ async fn clients_without_a_password_neither_lock_out_others_nor_exhaust_memory()
     });
     tokio::time::sleep(A_WHILE).await;
 
+    let mut unread_bytes = 0;
     for _ in 0..8 {
         let begun = Instant::now();
         eventually("a client can connect to the server", ADMITTED, || {
@@ -182,21 +169,21 @@ async fn clients_without_a_password_neither_lock_out_others_nor_exhaust_memory()
         })
         .await;
         println!("connected to both after {:?}", begun.elapsed());
+        unread_bytes = unread_bytes.max(counters.1.connections().await.unwrap().unread_bytes);
     }
-    let most = processes.map(peak_resident_mib);
-    println!("memory of server and Sentinel in MiB: {before:?}, at most {most:?}");
-    let limit = counter.config_get(&["maxmemory-clients"]).await.unwrap();
-    let limit_mib = limit["maxmemory-clients"].parse::<u64>().unwrap() >> 20;
-    let (_, info) = counter.statistics().await.unwrap();
-    let used = testkit::wire::info_field(&info, "used_memory_peak").unwrap();
-    let used_mib = used.parse::<u64>().unwrap() >> 20;
-    assert!(used_mib < limit_mib + 8, "{used_mib} of {limit_mib} MiB");
-    // The allocator adds a page of 4 KiB to each block of 20 KiB, and keeps the pages of a closed connection for ten
-    // seconds while the next connection fills new ones. So a buffer costs up to 2 × 1.2 times its size.
-    let limits = [limit_mib, SENTINEL_CLIENTS_MEMORY_BYTES >> 20];
-    for process in 0..2 {
-        let bound = before[process] + limits[process] * 12 / 5;
-        assert!(most[process] < bound, "{before:?} to {most:?}");
+    // These are the peaks that the processes count. What is resident depends on when the allocator returns freed pages.
+    let limit = counters.0.config_get(&["maxmemory-clients"]).await.unwrap();
+    let limit: u64 = limit["maxmemory-clients"].parse().unwrap();
+    let (_, info) = counters.0.statistics().await.unwrap();
+    let used: u64 = testkit::wire::info_field(&info, "used_memory_peak")
+        .unwrap()
+        .parse()
+        .unwrap();
+    for (peak, limit) in [(used, limit), (unread_bytes, SENTINEL_CLIENTS_MEMORY_BYTES)] {
+        assert!(
+            (1 << 20..limit + (8 << 20)).contains(&peak),
+            "{peak} of {limit} bytes"
+        );
     }
     guards.abort();
     drop(attacks);
