@@ -4,8 +4,8 @@ options:
     default: ""
     description: |
       Maximum memory for the data set of each unit: bytes with a unit (512mb, 4gb) or a share of the
-      machine's memory (75%). Empty means no limit. Leave free memory for replication, persistence and the
-      system. Applied without a restart.
+      unit's memory (75%). Empty means that the charm chooses: about 60%, but never less than the data
+      needs already. 0 means no limit. Applied without a restart.
   maxmemory-policy:
     type: string
     default: noeviction
@@ -47,17 +47,16 @@ options:
     type: int
     default: 16
     description: |
-      Number of numbered databases. If you lower it, databases above the new number become unreachable, so
-      empty them first. A change restarts the servers, one unit at a time, and the primary last, after a
-      switchover.
+      Number of numbered databases. A lower number is refused while a database above it has keys. A change
+      restarts the servers, one unit at a time, and the primary last, after a switchover.
   repl-backlog-size:
     type: string
     default: ""
     description: |
       Memory that each server reserves for replicas that lose their connection, so that they can continue
       where they were instead of copying all data again: bytes with a unit (256mb). Empty means that the
-      charm chooses. Multiply the bytes written per second by the longest interruption to survive. Applied
-      without a restart.
+      charm chooses. Multiply the bytes written per second by the longest interruption to survive. It
+      counts towards `maxmemory`, and gets at most half of it. Applied without a restart.
   log-level:
     type: string
     default: notice

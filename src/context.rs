@@ -86,6 +86,8 @@ pub struct Context {
     pub services_exist: Option<bool>,
     /// Settings that were changed by hand on the running server, shown if the unit is otherwise active.
     pub manual_settings: Option<String>,
+    /// What else the status has to say.
+    pub notes: Vec<crate::status::Note>,
     /// The secret with the passwords, once it exists.
     pub users_secret: Option<UsersSecret>,
     /// Passwords from option `system-users` that differ from those in use. Only the leader knows them.
@@ -297,6 +299,7 @@ impl Context {
             clients_ending: false,
             services_exist: None,
             manual_settings: None,
+            notes: Vec::new(),
             users_secret: None,
             requested_credentials: None,
             credentials_rotating: false,
@@ -330,6 +333,7 @@ impl Context {
         ]
         .into_iter()
         .chain(rejected)
+        .chain(self.notes.iter().map(crate::status::Note::pending))
         .flatten()
         .collect()
     }

@@ -16,6 +16,7 @@ mod former_paths;
 pub mod history;
 mod install;
 pub mod integrations;
+mod last_start;
 pub mod limits;
 pub mod logging;
 mod metrics;

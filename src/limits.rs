@@ -359,6 +359,7 @@ pub const SERVICES_PERIOD: Duration = Duration::from_secs(20);
 
 // Crates that must not depend on each other define these numbers separately. The compiler checks that they are equal.
 const _: () = {
+    assert!(planner::limits::DATABASES_MAX == valkey::limits::DATABASES_MAX as u32);
     assert!(planner::limits::EPOCH_MAX == valkey::limits::EPOCH_MAX);
     assert!(planner::limits::REPLICAS_MAX == valkey::limits::REPLICAS_MAX);
     assert!(

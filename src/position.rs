@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{clients::sentinel_client, context::unix_now};
+use crate::{clients::sentinel_client, context::unix_now, last_start::LastStart};
 use planner::{
     facts::{Watched, watched},
     peer_data::{Identity, Position},
 };
 use valkey::{Credentials, Role, ServerInfo, configuration::Persistence};
-use workload::{Backend as _, DataPresence, Workload, WorkloadError};
+use workload::{Backend as _, DataPresence, LogMark, Workload, WorkloadError};
 
 /// The watcher's file.
 #[derive(Serialize, Deserialize)]
@@ -20,6 +20,9 @@ struct Record {
     /// Whether writes reached no append-only file. The files do not show that.
     #[serde(default)]
     lacks_log: bool,
+    /// The start of the process that this is about.
+    #[serde(default)]
+    process: Option<LogMark>,
 }
 
 fn path(workload: &Workload) -> std::path::PathBuf {
@@ -34,6 +37,17 @@ async fn read(workload: &Workload) -> Option<Record> {
 /// Returns the last recorded position.
 pub async fn recorded(workload: &Workload) -> Option<Position> {
     read(workload).await.map(|record| record.position)
+}
+
+/// Returns whether the last recorded position is that of the process that was started last.
+pub async fn is_of_last_start(workload: &Workload) -> bool {
+    let process = LastStart::mark(workload).await;
+    read(workload).await.is_some_and(|it| it.process == process)
+}
+
+/// Returns whether the server wrote an append-only file when its position was last recorded.
+pub async fn was_logged(workload: &Workload) -> bool {
+    read(workload).await.is_some_and(|it| !it.lacks_log)
 }
 
 /// Notes in `identity` if a stopped server would load less from its files than its position says.
@@ -71,6 +85,8 @@ pub async fn record(
     if seen.loading || seen.cut_off {
         return Ok(());
     }
+    // Before any question that may take long, so that this is the process that has answered.
+    let process = LastStart::mark(workload).await;
     let view = sentinel_client(address, credentials)
         .await?
         .primary()
@@ -92,6 +108,7 @@ pub async fn record(
         position,
         logged,
         lacks_log: info.persistence.lacks_log(),
+        process,
     })?;
     workload.write(&path(workload), &record, 0o600).await?;
     Ok(())

@@ -22,8 +22,8 @@ use crate::{
     apply,
     context::Context,
     integrations::{
-        backup_store, credentials, exposed_passwords, kubernetes_services, manual_changes,
-        monitoring, peers, redis_interface, tls, valkey_client,
+        backup_store, credentials, data_files, exposed_passwords, kubernetes_services,
+        manual_changes, memory, monitoring, peers, redis_interface, tls, valkey_client,
     },
     limits::RECONCILE_LIMIT,
     observe,
@@ -79,6 +79,11 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
     outcome::remember(ctx, &seen).await;
     if !leaving {
         manual_changes::keep(ctx, &seen).await;
+        let notes = [
+            memory::keep(ctx, &seen).await,
+            data_files::keep(ctx, &seen).await,
+        ];
+        ctx.notes.extend(notes.into_iter().flatten());
         monitoring::keep(ctx).await?;
         backup_store::keep(ctx).await?;
     }

@@ -4,11 +4,13 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use anyhow::Context as _;
 
-use crate::{clients::endpoint, context::Context, peer_tls};
+use crate::{clients::endpoint, context::Context, integrations::memory, peer_tls};
 use planner::{detection::Detection, observation::Settings};
 use valkey::{
     Credentials, InternalUser, Version,
-    configuration::{SentinelSettings, SentinelTls, ServerSettings, StartFrom, TLS_REPLICATION},
+    configuration::{
+        Budget, SentinelSettings, SentinelTls, ServerSettings, StartFrom, TLS_REPLICATION,
+    },
     limits::{SENTINEL_PORT, SERVER_PORT},
 };
 use workload::{Backend as _, Launch, Layout, Service, Workload};
@@ -75,6 +77,7 @@ pub fn sentinel(
         detection: ctx.options.detection,
         credentials: credentials.clone(),
         log_level: ctx.options.log_level,
+        clients_bytes: Budget::of(workload.memory_bytes(), &ctx.options).sentinel_clients,
         tls,
     })
 }
@@ -208,7 +211,10 @@ pub async fn detection(ctx: &Context) -> Detection {
 /// runs.
 pub async fn wanted(ctx: &Context) -> Settings {
     let down_after_ms = u64::try_from(detection(ctx).await.server.as_millis()).unwrap_or(u64::MAX);
-    let sample = sample(ctx);
+    let mut sample = sample(ctx);
+    if let Some(sample) = &mut sample {
+        sample.options.max_memory = memory::limit(ctx).await;
+    }
     let found = match &ctx.workload {
         Some(workload) => fingerprint(workload, Service::Server).await,
         None => None,
@@ -224,6 +230,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
             runtime: BTreeMap::new(),
             start_digest: running.clone().unwrap_or(digest),
             problems: vec![problem.clone()],
+            databases: None,
         },
         (None, _) => Settings {
             down_after_ms,
@@ -233,6 +240,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
                 .unwrap_or_default(),
             start_digest: digest,
             problems: Vec::new(),
+            databases: Some(ctx.options.databases),
         },
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A message says what works, then which unit or thing is missing, then what to do if a person has to act.
 
-use crate::context::Context;
+use crate::{context::Context, last_start::Failure};
 use juju::hook_tools::{Status, StatusKind};
 use planner::{
     Observation, Plan, Reason, Severity, UnitName, invariants,
@@ -11,6 +11,7 @@ use planner::{
     observation::{Lease, Role},
     peer_data::{LockPurpose, UnitState},
 };
+use valkey::flaws::Warning;
 use workload::{Workload, WorkloadError, systemd::kernel_complaints};
 
 /// Returns the unit's status after a reconcile that ended with `plan`.
@@ -28,30 +29,113 @@ pub fn of_unit(ctx: &Context, seen: &Observation, plan: &Plan) -> Status {
         )),
         None => None,
     };
-    let mut status = of_observation(seen, plan, own);
-    if status.kind == StatusKind::Active
-        && let Some(warning) = &ctx.warning
-    {
-        status.message = format!("{}; {}", status.message, warning.short());
+    let status = of_observation(seen, plan, own);
+    let notes = notes(ctx, seen);
+    with_notes(status, &notes)
+}
+
+/// How urgent a note is. Juju's table shows only the first 120 characters of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// It explains whatever else is wrong, so every status has it.
+    Cause,
+    /// Something does not work, although the unit is active.
+    Problem,
+    /// It stays until somebody changes the deployment.
+    Permanent,
+}
+
+/// Something that a status says in addition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Note {
+    urgency: Urgency,
+    text: String,
+    /// Whether the charm has to look again by itself, because no event announces the end.
+    recheck: bool,
+}
+
+impl Note {
+    fn new(urgency: Urgency, text: impl Into<String>) -> Self {
+        Self {
+            urgency,
+            text: text.into(),
+            recheck: false,
+        }
     }
-    if status.kind == StatusKind::Active && seen.members().len() != 2 {
-        status.message = with_advice(ctx, &status.message);
+
+    pub(crate) fn cause(text: impl Into<String>) -> Self {
+        Self::new(Urgency::Cause, text)
     }
-    if status.kind == StatusKind::Active {
-        let own = [
-            &ctx.manual_settings,
-            &ctx.tls_note,
-            &ctx.monitoring_note,
-            &ctx.backup_note,
+
+    pub(crate) fn problem(text: impl Into<String>) -> Self {
+        Self::new(Urgency::Problem, text)
+    }
+
+    pub(crate) fn until_solved(self) -> Self {
+        Self {
+            recheck: true,
+            ..self
+        }
+    }
+
+    /// Returns the text, if the charm has to look again.
+    pub(crate) fn pending(&self) -> Option<String> {
+        self.recheck.then(|| self.text.clone())
+    }
+}
+
+/// Collects the notes of a unit. What concerns the whole application, or stays for good, only the leader shows.
+fn notes(ctx: &Context, seen: &Observation) -> Vec<Note> {
+    let common = [&ctx.clients_note, &ctx.services_note]
+        .into_iter()
+        .filter(|_| seen.leader);
+    let problems = [&ctx.backup_note, &ctx.tls_note].into_iter().chain(common);
+    let mut notes: Vec<Note> = problems.flatten().map(Note::problem).collect();
+    notes.extend(ctx.notes.iter().cloned());
+    notes.extend(
+        [&ctx.monitoring_note, &ctx.manual_settings]
+            .into_iter()
+            .flatten()
+            .map(Note::problem),
+    );
+    if seen.leader {
+        let kernel = match &ctx.workload {
+            Some(Workload::Systemd(_)) => kernel_complaints(),
+            _ => Vec::new(),
+        };
+        let permanent = [
+            (seen.members().len() == 2).then(|| "no automatic failover with two units".to_owned()),
+            ctx.warning.as_ref().map(Warning::short),
+            kernel.first().map(|it| format!("kernel setting {it}")),
         ];
-        // Only the leader shows what concerns the whole application.
-        let common = [&ctx.services_note, &ctx.clients_note];
-        let common = common.into_iter().filter(|_| seen.leader);
-        for note in own.into_iter().chain(common).flatten() {
-            status.message = format!("{}; {note}", status.message);
+        notes.extend(
+            permanent
+                .into_iter()
+                .flatten()
+                .map(|it| Note::new(Urgency::Permanent, it)),
+        );
+    }
+    notes
+}
+
+/// Adds notes to a status, the most urgent first.
+fn with_notes(mut status: Status, notes: &[Note]) -> Status {
+    let mut notes = Vec::from_iter(notes);
+    notes.sort_by_key(|note| note.urgency);
+    for note in notes {
+        if status.kind == StatusKind::Active {
+            status.message = format!("{}; {}", status.message, note.text);
+        } else if note.urgency == Urgency::Cause {
+            status.message = format!("{}; {}", note.text, status.message);
         }
     }
     status
+}
+
+/// Adds what explains a failure to its status.
+#[must_use]
+pub fn with_causes(ctx: &Context, status: Status) -> Status {
+    with_notes(status, &ctx.notes)
 }
 
 /// Returns the status for an observation and its plan. `own` is a status that the planner does not know about.
@@ -81,11 +165,7 @@ fn of_observation(seen: &Observation, plan: &Plan, own: Option<Status>) -> Statu
         None => "server does not answer",
     };
     let Some((health, problems)) = problems(seen) else {
-        let advice = match seen.members().len() {
-            2 => "; no automatic failover with two units",
-            _ => "",
-        };
-        return Status::new(StatusKind::Active, format!("{role}{advice}"));
+        return Status::new(StatusKind::Active, role);
     };
     let kind = match health {
         _ if !serves(seen) => StatusKind::Waiting,
@@ -201,24 +281,13 @@ fn planned_change(seen: &Observation, name: &UnitName) -> Option<&'static str> {
 #[must_use]
 pub fn with_preserved(mut status: Status, me: &UnitName, missed: bool) -> Status {
     if status.kind == StatusKind::Active && missed {
-        status.message = format!(
-            "{}; lost writes may be preserved here: juju run {me} status-detail",
-            status.message
-        );
+        let hint = format!("lost writes may be preserved here: juju run {me} status-detail");
+        status.message = match status.message.split_once("; ") {
+            Some((role, rest)) => format!("{role}; {hint}; {rest}"),
+            None => format!("{}; {hint}", status.message),
+        };
     }
     status
-}
-
-/// Adds a kernel setting that should change, which only the machine's administrator can do.
-fn with_advice(ctx: &Context, role: &str) -> String {
-    let complaints = match &ctx.workload {
-        Some(Workload::Systemd(_)) => kernel_complaints(),
-        _ => Vec::new(),
-    };
-    match complaints.first() {
-        Some(first) => format!("{role}; kernel setting {first}"),
-        None => role.to_owned(),
-    }
 }
 
 /// Returns the status for a reason to wait.
@@ -235,6 +304,17 @@ pub fn of_reason(reason: &Reason) -> Status {
 /// Returns the status for a failed step: a single line, and `blocked` if a person has to act.
 #[must_use]
 pub fn of_failure(error: &anyhow::Error) -> Status {
+    if let Some(failure) = error
+        .chain()
+        .find_map(|cause| cause.downcast_ref::<Failure>())
+    {
+        let kind = if failure.cause.needs_person() {
+            StatusKind::Blocked
+        } else {
+            StatusKind::Waiting
+        };
+        return Status::new(kind, failure.to_string());
+    }
     let blocked = error
         .chain()
         .filter_map(|cause| cause.downcast_ref::<WorkloadError>())
@@ -259,7 +339,8 @@ pub fn of_application(ctx: &Context, seen: &Observation) -> Status {
 
 fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
     let members = seen.members();
-    let blocked = option_problem.or_else(|| {
+    let refused = || planner::starting::hidden_data(seen).map(|reason| reason.to_string());
+    let blocked = option_problem.or_else(refused).or_else(|| {
         members.iter().find_map(|unit| {
             let trouble = seen.server(unit)?.disk_trouble.as_ref()?;
             Some(format!("{unit} cannot write data to disk: {trouble}"))
@@ -301,12 +382,17 @@ fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
 
 /// Returns the application's status when the leader leaves and other units stay.
 ///
-/// It stays if they are removed before Juju elects another leader, so it also says where their data will be.
+/// It stays if they are removed before Juju elects another leader. So with one unit left, it also says where the data
+/// will be.
 #[must_use]
 pub fn of_application_without_leader(ctx: &Context, seen: &Observation) -> Status {
     let mut status = of_application(ctx, seen);
     let newest = ctx.juju.app_wanted.newest_copy.as_ref();
-    if let Some(storage) = newest.and_then(|copy| copy.storage.as_ref()) {
+    let others = seen.units.values().filter(|unit| !unit.dying).count();
+    if let Some(storage) = newest
+        .and_then(|copy| copy.storage.as_ref())
+        .filter(|_| others <= 1)
+    {
         let flag = format!("--attach-storage {storage}");
         if !status.message.contains(&flag) {
             status.message = format!(
@@ -327,10 +413,6 @@ mod tests {
     fn a_status_says_what_works_and_then_which_unit_is_down() {
         for (case, expected) in [
             ("me=0 0:P 1:R 2:R", "active: primary"),
-            (
-                "me=1 0:P 1:R",
-                "active: replica; no automatic failover with two units",
-            ),
             (
                 "me=0 0:P 1:R 2:X",
                 "active: primary; valkey/2 is down; no further unit may fail",
@@ -372,6 +454,24 @@ mod tests {
         ] {
             let status = of_observation(&seen(case), &Plan::Done, None);
             assert_eq!(shown(&status), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn notes_are_ordered_by_urgency_and_only_causes_are_added_to_other_trouble() {
+        let notes = [
+            Note::new(Urgency::Permanent, "old"),
+            Note::problem("backups"),
+            Note::cause("memory"),
+        ];
+        for (kind, expected) in [
+            (StatusKind::Active, "active: primary; memory; backups; old"),
+            (StatusKind::Waiting, "waiting: memory; primary"),
+        ] {
+            assert_eq!(
+                shown(&with_notes(Status::new(kind, "primary"), &notes)),
+                expected
+            );
         }
     }
 

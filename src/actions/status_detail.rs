@@ -478,6 +478,9 @@ const fn advice(reason: &Reason) -> Option<&'static str> {
         Reason::LastCopy(_) => Some(
             "add or repair a unit, so that it can copy the data; `juju remove-unit --force` discards the data",
         ),
+        Reason::HidesData { .. } => Some(
+            "raise option `databases` again, or stop using the higher databases and empty them",
+        ),
         Reason::DiskTrouble(_) => {
             Some("free disk space or repair the disk; check the server's log")
         }

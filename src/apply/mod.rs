@@ -5,6 +5,8 @@ mod membership;
 mod processes;
 mod replication;
 mod sentinel_users;
+mod server_start;
+mod server_stop;
 mod users_file;
 
 use anyhow::Context as _;
@@ -43,6 +45,11 @@ pub async fn step(
     }
     .with_context(|| format!("cannot {step}"))?;
     let elapsed_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let step = match step {
+        // With its own file, Sentinel monitors the primary that the file names.
+        Step::StartSentinel { fresh: false, .. } => "start Sentinel".to_owned(),
+        _ => step.to_string(),
+    };
     info!(unit = %seen.me, %step, elapsed_ms, "Step done");
     Ok(change)
 }
@@ -81,8 +88,8 @@ async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Resu
             follow,
             min_replicas,
             load,
-        } => processes::start_server(ctx, follow.as_deref(), *min_replicas, *load).await,
-        Step::StopServer => processes::stop_server(ctx, seen).await,
+        } => server_start::start_server(ctx, follow.as_deref(), *min_replicas, *load).await,
+        Step::StopServer => server_stop::stop_server(ctx, seen).await,
         Step::StartSentinel {
             monitor,
             quorum,
@@ -132,17 +139,19 @@ pub(crate) fn credentials(ctx: &Context) -> anyhow::Result<&Credentials> {
 pub use self::{
     databags::record_position,
     processes::{
-        delete_passwords, end_server, keep_watching_if_active, note_units, prepare_server,
-        refresh_watch, renew_unit_files, start_charm_service, start_watch, stop_charm_services,
-        stop_sentinel, update_sentinel_settings,
+        delete_passwords, keep_watching_if_active, note_units, refresh_watch, renew_unit_files,
+        start_charm_service, start_watch, stop_charm_services, stop_sentinel,
+        update_sentinel_settings,
     },
     replication::set_patience,
     sentinel_users::{
         keep_sentinel_users, kept_sentinel_users, read_sentinel_users, write_sentinel_users,
     },
+    server_start::prepare_server,
+    server_stop::end_server,
     users_file::{
-        ended_client_users, ended_users, kept_users, kept_users_with, read_server_users,
-        renew_server_users, write_server_users,
+        complete_users, ended_client_users, ended_users, kept_users, kept_users_with, offer_users,
+        read_server_users, renew_server_users, write_server_users,
     },
 };
 

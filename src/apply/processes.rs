@@ -1,4 +1,4 @@
-//! Steps that start and stop the local processes.
+//! Steps that start and stop Sentinel and the charm's own services.
 
 use std::{collections::BTreeMap, os::unix::fs::MetadataExt as _};
 
@@ -9,40 +9,29 @@ use crate::{
     clients::{endpoint, sentinel_client, server_client},
     context::{Context, WatchFile, unix_now},
     integrations::monitoring,
-    integrations::tls,
-    limits::{FILE_TIME_GRAIN, POLL_MIN, SERVER_START_LIMIT},
-    peer_tls, position,
+    limits::{POLL_MIN, SERVER_START_LIMIT},
+    observe, peer_tls,
     schedule::ScheduledReconcile,
     settings, stale_primary,
 };
-use planner::{
-    Intent, Load, Observation,
-    observation::Seen,
-    peer_data::{Identity, UnitState},
-};
+use planner::{Observation, peer_data::UnitState};
 use valkey::{
-    Credentials, InternalUser, Role, ValkeyError,
-    configuration::{
-        SERVE_STALE, SentinelSettings, StartFrom, epoch_lines, for_replay, is_sentinels_own,
-        without_passwords, without_tls,
-    },
+    Credentials, InternalUser,
+    configuration::{SentinelSettings, epoch_lines, is_sentinels_own, without_passwords},
     hello::{self, Heard, Hello},
     limits::{EPOCH_MAX, REPLICAS_MAX, SENTINEL_PORT, SERVER_PORT},
     needs_no_password,
-    server::ShutdownSave,
     trusted::is_trusted,
 };
 use workload::{
-    Backend as _, DataPresence, Keep, Launch, Layout, Service, ServiceStatus, Stop, Workload,
-    WorkloadError,
-    limits::{SERVER_STOP_LIMIT, SMALL_STOP_LIMIT},
-    machine,
+    Backend as _, Launch, Layout, Service, ServiceStatus, Stop, Workload, WorkloadError,
+    limits::SMALL_STOP_LIMIT,
 };
 
 use super::{
-    PRIVATE, credentials, databags,
+    PRIVATE, credentials,
     sentinel_users::{kept_sentinel_users, write_sentinel_users},
-    users_file::{kept_users_with, renew_server_users},
+    server_start::delete_leftovers,
     workload,
 };
 
@@ -73,147 +62,12 @@ pub(super) fn accepted(ctx: &Context) -> Option<&Credentials> {
     ctx.users_secret.as_ref()?.other.as_ref()
 }
 
-/// Writes the server's files, starts the server, and waits for its first answer.
-pub(super) async fn start_server(
-    ctx: &mut Context,
-    follow: Option<&str>,
-    min_replicas: usize,
-    load: Load,
-) -> anyhow::Result<()> {
-    let launch = prepare_server(ctx, follow, min_replicas, load).await?;
-    let workload = workload(ctx)?;
-    let mut started = workload.start(Service::Server, &launch).await;
-    if let Err(error) = &started
-        && error.is_about_tls()
-    {
-        warn!(error = %error, "The server does not start with TLS; starting it without");
-        let path = workload.layout().server_config();
-        let text = workload.read(&path).await?.unwrap_or_default();
-        let text = without_tls(&String::from_utf8_lossy(&text));
-        workload.write(&path, text.as_bytes(), PRIVATE).await?;
-        started = workload.start(Service::Server, &launch).await;
-    }
-    if let Err(error) = started {
-        return Err(explain_start_failure(&workload, error, follow.is_none())
-            .await?
-            .into());
-    }
-    wait_for_answer(ctx).await
-}
-
-/// Records whether the data set prevents the server from starting. If the server is to be the primary, the error says
-/// what to do.
-async fn explain_start_failure(
-    workload: &Workload,
-    error: WorkloadError,
-    as_primary: bool,
-) -> Result<WorkloadError, WorkloadError> {
-    match error.about_data() {
-        Some(reason) => {
-            workload.note_unreadable(&reason).await?;
-            Ok(if as_primary {
-                workload.unreadable_error(reason)
-            } else {
-                error
-            })
-        }
-        // The server failed for another known reason, so the data set is fine.
-        None if error.needs_person() => workload.end_loading().await.map(|()| error),
-        None => Ok(error),
-    }
-}
-
-/// Makes room for a copy of the primary's data set, if the local one cannot be read.
-///
-/// Preserves the local data set, because it may be repairable. Without an active primary, nothing is changed.
-async fn replace_unreadable(ctx: &Context, follow: Option<&str>) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
-    let Some(why) = workload.unreadable().await? else {
-        return Ok(());
-    };
-    let Some(host) = follow else {
-        return Err(workload.unreadable_error(why).into());
-    };
-    let asked = async {
-        let client = server_client(host, credentials(ctx)?).await?;
-        anyhow::Ok(client.replication().await?.role == Role::Primary)
-    };
-    anyhow::ensure!(
-        asked.await.unwrap_or(false),
-        "cannot read the local data ({why}); waiting for a primary to copy it from"
-    );
-    if let Some(path) = workload.preserve_data("unreadable", Keep::Move).await? {
-        warn!(path = %path.display(), reason = why, "Preserved data that cannot be read; the server copies the primary's data");
-    }
-    workload.end_loading().await?;
-    Ok(())
-}
-
-/// Writes the files that the server reads when it starts, and returns the command that starts it.
-///
-/// # Errors
-///
-/// When storage, server or passwords are missing, or a file cannot be written.
-pub async fn prepare_server(
-    ctx: &mut Context,
-    follow: Option<&str>,
-    min_replicas: usize,
-    load: Load,
-) -> anyhow::Result<Launch> {
-    let workload = workload(ctx)?;
-    let binary = workload.server().await?;
-    let layout = workload.layout().clone();
-    let credentials = credentials(ctx)?.clone();
-    let mut settings = settings::server(ctx, &workload, &credentials, &binary.version, follow)?;
-    settings.min_replicas_to_write = u16::try_from(min_replicas)?;
-    if let Some((file, peers)) = tls::files_for_start(ctx).await {
-        settings.tls_file = Some(file);
-        settings.peer_tls = peers;
-    }
-    replace_unreadable(ctx, follow).await?;
-    // If append-only files are enabled but do not exist yet, the server would ignore the snapshot and start without
-    // data.
-    let data = workload.data_presence().await?;
-    // A restart plans to load the snapshot before it knows whether the server has saved one.
-    let identity = workload.read_identity::<Identity>().await?;
-    let is_clean = identity
-        .and_then(|it| it.position)
-        .is_some_and(|it| it.clean);
-    if load == Load::Nothing {
-        // The server would load it. After a crash, only the append-only file counts.
-        workload.remove(&layout.snapshot()).await?;
-        settings.start_from = StartFrom::Nothing;
-    } else if data.snapshot.is_some() && (load == Load::Snapshot && is_clean || !data.append_only) {
-        settings.start_from = StartFrom::Snapshot;
-    }
-    let mut users = kept_users_with(ctx, &credentials, accepted(ctx));
-    if data.append_only && settings.start_from == StartFrom::Persistence {
-        // The first hook after the loading gives `default` its usual rights.
-        users = for_replay(&users);
-    }
-    renew_server_users(&workload, &users).await?;
-    workload
-        .write(
-            &layout.server_config(),
-            settings.render()?.as_bytes(),
-            PRIVATE,
-        )
-        .await?;
-    mark_start(ctx, &workload, &data).await?;
-    workload.begin_loading().await?;
-    let launch = settings::server_launch(binary.path, &layout)
-        .serving_on(ctx.juju.address.as_str(), SERVER_PORT);
-    let fingerprint = settings::fingerprint(&workload, Service::Server).await;
-    let digest = settings::start_digest(&settings, fingerprint.as_deref());
-    // Also store the digest next to the server: if systemd starts the server, no hook publishes the digest immediately.
-    record_start(&workload, Service::Server, &digest).await?;
-    ctx.juju.mine.settings = Some(digest);
-    ctx.juju.mine.server_version = Some(binary.version);
-    Ok(launch)
-}
-
 /// Records what a service is about to be started with.
-async fn record_start(workload: &Workload, service: Service, what: &str) -> anyhow::Result<()> {
+pub(super) async fn record_start(
+    workload: &Workload,
+    service: Service,
+    what: &str,
+) -> anyhow::Result<()> {
     let path = workload.layout().started(service);
     Ok(workload.write(&path, what.as_bytes(), PRIVATE).await?)
 }
@@ -227,235 +81,6 @@ async fn record_tls(workload: &Workload, digest: &str) -> anyhow::Result<()> {
         workload.write(&path, digest.as_bytes(), PRIVATE).await?;
     }
     Ok(())
-}
-
-/// Records that the data is no longer that of a clean shutdown, and whether it is outdated: the files of a running server
-/// do not show that.
-async fn mark_start(ctx: &Context, workload: &Workload, data: &DataPresence) -> anyhow::Result<()> {
-    let Some(mut identity) = workload.read_identity::<Identity>().await? else {
-        return Ok(());
-    };
-    let before = identity.clone();
-    let mut latest = identity.clone();
-    // If the record cannot be read, the older position is still true.
-    let _ = position::merge(workload, &mut latest).await;
-    position::compare_with_files(workload, &mut latest, data, ctx.options.persistence).await;
-    if latest
-        .position
-        .as_ref()
-        .is_some_and(|it| it.outdated.is_some())
-    {
-        identity = latest;
-    }
-    if let Some(position) = &mut identity.position {
-        position.clean = false;
-    }
-    if identity != before {
-        workload.write_identity(&identity).await?;
-    }
-    Ok(())
-}
-
-/// Waits for the server's first answer. An error because it has no data yet counts as an answer.
-async fn wait_for_answer(ctx: &Context) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
-    let deadline = tokio::time::Instant::now() + SERVER_START_LIMIT;
-    loop {
-        let asked = async {
-            anyhow::Ok(
-                server_client(&ctx.juju.address, credentials)
-                    .await?
-                    .ping()
-                    .await?,
-            )
-        };
-        match asked.await {
-            Ok(()) => return Ok(workload(ctx)?.end_loading().await?),
-            Err(error)
-                if matches!(
-                    error.downcast_ref(),
-                    Some(ValkeyError::Loading { .. } | ValkeyError::PrimaryDown { .. })
-                ) =>
-            {
-                return Ok(());
-            }
-            Err(error) => {
-                let running = workload(ctx)?.status(Service::Server).await?.is_running();
-                anyhow::ensure!(
-                    running,
-                    "the server exited after its start; see its log: {error:#}"
-                );
-                if tokio::time::Instant::now() >= deadline {
-                    return Err(error.context("the server does not answer"));
-                }
-            }
-        }
-        tokio::time::sleep(POLL_MIN).await;
-    }
-}
-
-/// Shuts the server down cleanly: it saves its data, and the identity file records that it did.
-pub(super) async fn stop_server(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
-    let leaving = seen.intent == Intent::Leave;
-    let replicated = leaving && seen.primary().is_some_and(|primary| primary != seen.me);
-    let saved = save_and_end(ctx, &workload, replicated).await?;
-    // Saving can take minutes. Do not kill the server before it has finished.
-    let stop = Stop {
-        then_kill: false,
-        ..Stop::gently(SERVER_STOP_LIMIT)
-    };
-    workload.stop(Service::Server, stop).await?;
-    match record_end(ctx, seen, saved).await {
-        // The older record stays. It is still true, but says less.
-        Err(error) if leaving => {
-            warn!(
-                error = format!("{error:#}"),
-                "Cannot record the position of the data"
-            );
-            Ok(())
-        }
-        recorded => recorded,
-    }
-}
-
-/// Makes the server save and exit while another process is stopping its service, and records its final position.
-///
-/// # Errors
-///
-/// When the server does not save. It continues to run then, and the older record stays.
-pub async fn end_server(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
-    // Record a completed switchover first. While the server saves it does not answer, and the watcher must not mistake
-    // it for a frozen primary.
-    databags::record_position(ctx, seen, false).await?;
-    let saved = save_and_end(ctx, &workload, false).await?;
-    tokio::time::timeout(SERVER_STOP_LIMIT, workload.exited(Service::Server))
-        .await
-        .context("the server has not exited in time")??;
-    record_end(ctx, seen, saved).await
-}
-
-/// Records the final position of a server that has exited. The server accepted writes after it was observed, so the
-/// position is read from its last snapshot if it `saved` one.
-async fn record_end(ctx: &mut Context, seen: &Observation, saved: bool) -> anyhow::Result<()> {
-    let mut seen = seen.clone();
-    if saved
-        && let Some((history, offset)) = workload(ctx)?.saved_position().await?
-        && let Some(Seen::Known(server)) = seen.servers.get_mut(&seen.me)
-        && server.history == history
-    {
-        server.offset = offset.max(server.offset);
-    }
-    databags::record_position(ctx, &seen, saved).await
-}
-
-/// Asks the server to save and exit, and returns whether it did. A server that does not answer is left alone.
-///
-/// `replicated` means that other units have the same data.
-async fn save_and_end(
-    ctx: &Context,
-    workload: &Workload,
-    replicated: bool,
-) -> anyhow::Result<bool> {
-    let Ok(client) = server_client(&ctx.juju.address, credentials(ctx)?).await else {
-        return Ok(false);
-    };
-    let info = client.info().await.ok();
-    if let Some(info) = &info
-        && let Err(error) = stale_primary::settle(workload, info).await
-    {
-        warn!(error = format!("{error:#}"), "Cannot unpin an old data set");
-    }
-    let mut log_is_off = false;
-    if let Some(info) = &info {
-        if awaits_first_copy(&client, info).await? {
-            // An empty snapshot would take the place of its files.
-            shut_down(&client, workload, ShutdownSave::NoSave).await?;
-            return Ok(false);
-        }
-        // After a full sync, the server would refuse to exit until it has written all data twice.
-        let aborts = replicated && info.persistence.aof_rewrite_in_progress;
-        if aborts {
-            client.config_set(&[("appendonly", "no")]).await?;
-        }
-        log_is_off = aborts || !info.persistence.aof_enabled && info.loading.is_none();
-    }
-    let asked_at = machine::now();
-    // The offset moves until the server exits. The charm records the one that the server itself saves.
-    match shut_down(&client, workload, ShutdownSave::Save).await {
-        // The closed connection only shows that the server is gone, not that it has saved.
-        Ok(()) => {
-            let saved = has_saved(workload, asked_at).await;
-            if saved && log_is_off {
-                // It is outdated, and a primary would prefer it to the snapshot.
-                workload.discard_log().await?;
-            }
-            // A server that could not be asked may have been empty.
-            return Ok(saved && info.is_some());
-        }
-        Err(error) => {
-            warn!(error = %error, "The server did not save and exit");
-            // A full disk must not prevent the departure of a unit whose data other units have.
-            if replicated && !matches!(error, ValkeyError::Timeout { .. }) {
-                shut_down(&client, workload, ShutdownSave::NoSave).await?;
-            } else if !error.is_silent() {
-                // The server said why it continues to run. Waiting for it to exit would only delay the hook.
-                return Err(error.into());
-            }
-        }
-    }
-    Ok(false)
-}
-
-/// Returns whether the server has skipped its files, and does not have the primary's data yet.
-async fn awaits_first_copy(
-    client: &valkey::ServerClient,
-    info: &valkey::ServerInfo,
-) -> Result<bool, ValkeyError> {
-    if info.role == Role::Primary || info.is_synced_replica() {
-        return Ok(false);
-    }
-    let skipped = client
-        .config_get(&[SERVE_STALE])
-        .await?
-        .values()
-        .any(|it| it == "no");
-    Ok(skipped && (info.loading.is_some() || client.key_count().await? == 0))
-}
-
-/// Asks the server to exit, and waits until it closes the connection or its process is gone.
-async fn shut_down(
-    client: &valkey::ServerClient,
-    workload: &Workload,
-    save: ShutdownSave,
-) -> Result<(), ValkeyError> {
-    let exited = async {
-        // Most servers have closed the connection by then, and watching a process costs calls to its service manager.
-        tokio::time::sleep(valkey::limits::COMMAND_TIMEOUT).await;
-        workload.exited(Service::Server).await
-    };
-    tokio::select! {
-        biased;
-        closed = client.shutdown(save, SERVER_STOP_LIMIT) => closed,
-        Ok(()) = Box::pin(exited) => Ok(()),
-    }
-}
-
-/// Returns whether the server has written its snapshot since `asked_at`. Otherwise it was killed before it had saved.
-async fn has_saved(workload: &Workload, asked_at: jiff::Timestamp) -> bool {
-    // File times are coarser than the clock.
-    let since = asked_at
-        .checked_sub(FILE_TIME_GRAIN)
-        .unwrap_or(jiff::Timestamp::MIN);
-    let saved = workload.data_presence().await.is_ok_and(|data| {
-        data.snapshot
-            .is_some_and(|file| file.modified.is_none_or(|modified| modified >= since))
-    });
-    if !saved {
-        warn!("The server exited without saving");
-    }
-    saved
 }
 
 /// Starts Sentinel. It keeps its configuration file, unless `new_epoch` is set: then it starts with a new file and this
@@ -484,7 +109,12 @@ pub(super) async fn start_sentinel(
     let fresh = new_epoch.is_some();
     // A link or a pipe in place of the file is not Sentinel's, and is replaced.
     let own = workload.read(&layout.sentinel_config()).await;
-    let own = own.ok().flatten().unwrap_or_default();
+    let mut own = own.ok().flatten().unwrap_or_default();
+    if observe::is_copied_sentinel(ctx, &own) {
+        warn!("Sentinel's file is a copy of another unit's; starting it with an id of its own");
+        stop_sentinel(ctx).await?;
+        own.clear();
+    }
     let valid = is_sentinels_own(&own);
     let own = String::from_utf8_lossy(&own).into_owned();
     let mut epoch = new_epoch.unwrap_or(0);
@@ -512,6 +142,7 @@ pub(super) async fn start_sentinel(
             record_start(&workload, Service::Sentinel, &fingerprint).await?;
         }
         record_tls(&workload, &tls_digest).await?;
+        delete_leftovers(&workload, Service::Sentinel).await;
     }
     let launch = settings::sentinel_launch(binary.path, &layout);
     match workload.start(Service::Sentinel, &launch).await {
@@ -639,6 +270,7 @@ pub async fn delete_passwords(ctx: &Context) -> anyhow::Result<()> {
     for path in [
         layout.server_config(),
         layout.server_users(),
+        layout.refused_users(),
         layout.sentinel_users(),
         layout.server_certificate(),
         layout.certificate_request(),
@@ -647,6 +279,9 @@ pub async fn delete_passwords(ctx: &Context) -> anyhow::Result<()> {
         layout.client_certificate(),
     ] {
         workload.remove(&path).await?;
+    }
+    for service in [Service::Server, Service::Sentinel] {
+        workload.delete_leftovers(service).await?;
     }
     let path = layout.sentinel_config();
     if let Some(own) = workload.read(&path).await? {

@@ -1,9 +1,12 @@
 //! The ACL file from which the server loads its users when it starts.
+//!
+//! One line that the server refuses keeps it from starting. So a user that depends on what people or applications have
+//! written gets into the file only after a running server has accepted it.
 
-use crate::context::Context;
+use crate::{clients::server_client, context::Context};
 use planner::peer_data::DeclaredUser;
 use valkey::{
-    Credentials,
+    Credentials, ServerClient, ValkeyError,
     configuration::{
         DEFAULT_USER, added_users, client_user, declared_user, is_client_user, is_declared,
         open_default_user, server_users, user_in, with_added_users,
@@ -13,7 +16,8 @@ use workload::{Backend as _, Workload};
 
 use super::{PRIVATE, credentials, processes::accepted, workload};
 
-/// Writes the charm's own users to the server's ACL file. Users that people have added stay in the file.
+/// Writes the charm's own users to the server's ACL file, as far as they are known to be accepted. Users that people
+/// have added stay in the file.
 ///
 /// # Errors
 ///
@@ -22,8 +26,91 @@ pub async fn renew_server_users(workload: &Workload, own: &str) -> anyhow::Resul
     let path = workload.layout().server_users();
     let file = workload.read(&path).await?.unwrap_or_default();
     let file = String::from_utf8_lossy(&file);
-    let text = with_added_users(own, &added_users(&file));
+    let own = only(own, |line| is_proven(line, &file));
+    let text = with_added_users(&own, &added_users(&file));
     Ok(workload.write(&path, text.as_bytes(), PRIVATE).await?)
+}
+
+/// Returns whether a line has the charm's fixed rules, or is in the `file` already.
+fn is_proven(line: &str, file: &str) -> bool {
+    let is_fixed = !is_declared(line) && !is_client_user(user_in(line));
+    is_fixed || file.lines().any(|known| known == line)
+}
+
+/// Returns the lines of `users` that are `wanted`. Without a line, `default` would need no password.
+fn only(users: &str, wanted: impl Fn(&str) -> bool) -> String {
+    let lines = users.lines().filter_map(|line| {
+        let otherwise = (user_in(line) == "default").then_some(DEFAULT_USER);
+        wanted(line).then_some(line).or(otherwise)
+    });
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
+
+/// Gives users to a server one by one, so that a refused one does not keep out the rest. Returns the refused lines,
+/// each with the server's reason.
+///
+/// # Errors
+///
+/// When the server does not answer.
+pub async fn offer_users<'a>(
+    server: &ServerClient,
+    lines: impl IntoIterator<Item = &'a str>,
+) -> Result<Vec<(&'a str, String)>, ValkeyError> {
+    let mut refused = Vec::new();
+    for line in lines {
+        if let Err(error) = server.set_users(line).await {
+            match error.refusal().filter(|_| !error.is_busy()) {
+                Some(why) => refused.push((line, why.to_owned())),
+                None => return Err(error),
+            }
+        }
+    }
+    Ok(refused)
+}
+
+/// Empties the ACL file with which the server has refused to start. [`complete_users`] brings its users back.
+pub(super) async fn set_users_aside(workload: &Workload) -> anyhow::Result<()> {
+    let (path, aside) = (
+        workload.layout().server_users(),
+        workload.layout().refused_users(),
+    );
+    let mut all = workload.read(&aside).await?.unwrap_or_default();
+    all.extend(workload.read(&path).await?.unwrap_or_default());
+    workload.write(&aside, &all, PRIVATE).await?;
+    Ok(workload.remove(&path).await?)
+}
+
+/// Gives a running server the users that were not in its ACL file, and writes those that it accepts to the file.
+///
+/// # Errors
+///
+/// When the server does not answer, or a file cannot be read or written.
+pub async fn complete_users(context: &Context, server: &ServerClient) -> anyhow::Result<()> {
+    let workload = workload(context)?;
+    let aside = workload.read(&workload.layout().refused_users()).await?;
+    let aside = aside.map(|it| String::from_utf8_lossy(&it).into_owned());
+    let file = read_server_users(context).await?;
+    let mut added = added_users(&file);
+    if aside.is_none()
+        && kept_users(context)?
+            .lines()
+            .all(|line| is_proven(line, &file))
+    {
+        return Ok(());
+    }
+    for line in added_users(aside.as_deref().unwrap_or_default()) {
+        if let Some((_, why)) = offer_users(server, [line]).await?.pop() {
+            tracing::warn!(
+                user = user_in(line),
+                why,
+                "Dropped a user that the server refuses"
+            );
+        } else if !added.iter().any(|known| user_in(known) == user_in(line)) {
+            added.push(line);
+        }
+    }
+    write_server_users(context, &added).await?;
+    Ok(workload.remove(&workload.layout().refused_users()).await?)
 }
 
 /// Returns the ACL lines of the users that the charm keeps on the server: its own, those of related applications, and
@@ -126,8 +213,22 @@ pub async fn read_server_users(context: &Context) -> anyhow::Result<String> {
 ///
 /// When the file cannot be read or written.
 pub async fn write_server_users(context: &Context, added: &[&str]) -> anyhow::Result<()> {
-    let text = with_added_users(&kept_users(context)?, added);
-    if read_server_users(context).await? == text {
+    let (kept, file) = (kept_users(context)?, read_server_users(context).await?);
+    let mut unproven: Vec<&str> = kept
+        .lines()
+        .filter(|line| !is_proven(line, &file))
+        .collect();
+    if !unproven.is_empty() {
+        let server = server_client(&context.juju.address, credentials(context)?).await?;
+        // A server that replays its append-only file gets no other `default` until it has finished.
+        let replays = server.info().await?.loading.is_some();
+        let refused = offer_users(&server, unproven.clone()).await?;
+        unproven.retain(|line| {
+            refused.iter().any(|(it, _)| it == line) || replays && user_in(line) == "default"
+        });
+    }
+    let text = with_added_users(&only(&kept, |line| !unproven.contains(&line)), added);
+    if file == text {
         return Ok(());
     }
     let workload = workload(context)?;

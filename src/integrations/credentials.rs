@@ -23,7 +23,7 @@ use valkey::{Credentials, InternalUser, SentinelClient, ServerClient, UsersSecre
 use workload::{Backend as _, Service};
 
 use crate::apply::{
-    ended_client_users, kept_sentinel_users, kept_users_with, read_sentinel_users,
+    ended_client_users, kept_sentinel_users, kept_users_with, offer_users, read_sentinel_users,
     read_server_users, renew_server_users, workload, write_sentinel_users,
 };
 
@@ -34,7 +34,12 @@ pub async fn apply_users(ctx: &mut Context) {
     let Some(secret) = ctx.users_secret.clone() else {
         return;
     };
-    if secret.number == ctx.juju.credentials_generation || ctx.workload.is_none() {
+    if ctx.workload.is_none() {
+        return;
+    }
+    if secret.number == ctx.juju.credentials_generation {
+        // A server that does not answer gets the login with its next start.
+        drop(restore_login(ctx, &secret.current).await);
         return;
     }
     match apply(ctx, &secret).await {
@@ -49,6 +54,29 @@ pub async fn apply_users(ctx: &mut Context) {
     }
 }
 
+/// Resets the login for replication, if somebody has changed it. The link would break at its next interruption.
+///
+/// It is not among the settings that the planner compares, because an observation can be printed.
+async fn restore_login(ctx: &Context, credentials: &Credentials) -> anyhow::Result<()> {
+    let user = InternalUser::CharmedReplication;
+    let wanted = [
+        ("masteruser", user.name()),
+        ("masterauth", credentials.password(user).expose()),
+    ];
+    let server = server_client(&ctx.juju.address, credentials).await?;
+    let found = server.config_get(&wanted.map(|(name, _)| name)).await?;
+    for (name, value) in wanted {
+        if found.get(name).is_some_and(|found| found != value) {
+            server.config_set(&[(name, value)]).await?;
+            warn!(
+                setting = name,
+                "Restored the login for replication, which had been changed"
+            );
+        }
+    }
+    Ok(())
+}
+
 async fn apply(ctx: &Context, secret: &UsersSecret) -> anyhow::Result<()> {
     let workload = workload(ctx)?;
     let (current, other) = (&secret.current, secret.other.as_ref());
@@ -58,7 +86,14 @@ async fn apply(ctx: &Context, secret: &UsersSecret) -> anyhow::Result<()> {
         let file = read_server_users(ctx).await?;
         renew_server_users(&workload, &users).await?;
         let client = server(ctx, current, other).await?;
-        client.set_users(&users).await?;
+        // A client's user that the server refuses is reported elsewhere, and must not stop the rotation.
+        let refused = offer_users(&client, users.lines()).await?;
+        if let Some((_, why)) = refused
+            .iter()
+            .find(|(line, _)| line.starts_with("user charmed-"))
+        {
+            anyhow::bail!("the server refuses an internal user: {why}");
+        }
         for name in ended_client_users(ctx, &file) {
             client.delete_user(name).await?;
         }

@@ -13,7 +13,14 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use crate::{apply, clients::server_client, context::Context, observe::within_limit, settings};
+use crate::{
+    apply,
+    clients::server_client,
+    context::{Context, shown},
+    observe::within_limit,
+    settings,
+    status::Note,
+};
 use planner::{Observation, peer_data::UnitState};
 use valkey::{
     ServerClient,
@@ -58,11 +65,16 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) {
     if !ready || seen.mine().data.state != UnitState::Member || seen.mine().dying {
         return;
     }
-    if let Err(error) = keep_users(ctx, seen).await {
-        warn!(
-            error = format!("{error:#}"),
-            "Cannot update the users of the server"
-        );
+    match keep_users(ctx, seen).await {
+        Ok(notes) => ctx.notes.extend(notes),
+        Err(error) => {
+            warn!(
+                error = format!("{error:#}"),
+                "Cannot update the users of the server"
+            );
+            ctx.notes
+                .push(Note::problem("cannot update the users: see the log").until_solved());
+        }
     }
     if seen.monitor(&seen.me).is_some()
         && let Err(error) = apply::keep_sentinel_users(ctx).await
@@ -87,14 +99,48 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) {
     }
 }
 
-/// Restores the charm's own users, and copies the users that people have added on the primary to all units and their
-/// ACL files.
-async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
+/// Returns whether a restore has shut the clients out, given the users of a server. They are not the true ones then.
+pub(crate) fn is_restoring(users: &str) -> bool {
+    users
+        .lines()
+        .any(|line| user_in(line) == "charmed-restoring")
+}
+
+/// Restores the charm's own users, and returns a note for each one that the server refuses.
+async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<Vec<Note>> {
     let server = server_client(&ctx.juju.address, apply::credentials(ctx)?).await?;
     let found = server.acl_list().await?;
+    if is_restoring(&found) {
+        return Ok(Vec::new());
+    }
+    apply::complete_users(ctx, &server).await?;
     let kept = apply::kept_users(ctx)?;
-    server.set_users(&kept).await?;
+    let refused = apply::offer_users(&server, kept.lines()).await?;
+    let notes = refused.iter().map(|(line, why)| {
+        Note::problem(format!(
+            "the server refuses user {}: {}",
+            user_in(line),
+            shown(why)
+        ))
+    });
+    let notes = notes.collect();
+    keep_added_users(ctx, seen, &server, &found, &kept).await?;
+    Ok(notes)
+}
+
+/// Copies the users that people have added on the primary to all units and their ACL files. The server had the users
+/// in `found` before it got those in `kept`.
+async fn keep_added_users(
+    ctx: &Context,
+    seen: &Observation,
+    server: &ServerClient,
+    found: &str,
+    kept: &str,
+) -> anyhow::Result<()> {
     let own = server.acl_list().await?;
+    if is_restoring(&own) {
+        return Ok(());
+    }
     let file = apply::read_server_users(ctx).await?;
     // The first line is that of `default`.
     let changes_default = kept.lines().next() != file.lines().next();
@@ -144,6 +190,9 @@ async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
         Ok((there, theirs))
     })
     .await?;
+    if is_restoring(&theirs) {
+        return Ok(());
+    }
     let Merged {
         mut all,
         new,
@@ -178,7 +227,7 @@ async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
     }
     // A user that the primary has may be declared now, and this unit does not know that yet.
     deleted.retain(|name| !theirs.lines().any(|line| user_in(line) == *name));
-    delete_users(&server, &deleted, &known).await?;
+    delete_users(server, &deleted, &known).await?;
     all.retain(|line| !refused.contains(line));
     apply::write_server_users(ctx, &all).await?;
     if was_primary {

@@ -4,9 +4,11 @@
 
 pub mod backup_store;
 pub mod credentials;
+pub(crate) mod data_files;
 pub mod exposed_passwords;
 pub mod kubernetes_services;
 pub mod manual_changes;
+pub(crate) mod memory;
 pub mod monitoring;
 pub mod peers;
 pub mod redis_interface;

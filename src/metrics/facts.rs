@@ -10,6 +10,7 @@ use crate::{
     certificate::Certificate,
     context::Context,
     history::{Entry, Kind},
+    last_start::Kills,
 };
 use planner::{Observation, lock, numbers::tolerated_failures, peer_data::LockPurpose};
 use workload::{Backend as _, Workload};
@@ -27,6 +28,8 @@ pub struct Facts {
     /// Whether any unit holds the rolling-ops lock for a restart.
     pub(super) restarting: bool,
     pub(super) memory_bytes: Option<u64>,
+    /// How often the kernel has killed the server for lack of memory.
+    pub(super) memory_kills: u64,
     pub(super) last_change: Option<Entry>,
     pub(super) certificate: Option<Certificate>,
     pub(super) authority: Option<Certificate>,
@@ -61,6 +64,7 @@ impl Facts {
                     && lock::held_by(seen.app.lock.as_ref(), name, request)
             }),
             memory_bytes: workload.memory_bytes(),
+            memory_kills: Kills::read(workload).await.by_kernel,
             last_change: last_change.cloned(),
             ..Self::default()
         };
@@ -120,6 +124,11 @@ impl Facts {
             "valkey_machine_memory_bytes",
             "Memory of the server's machine or container.",
             self.memory_bytes,
+        );
+        page.value(
+            "valkey_memory_kills_total",
+            "How often the kernel has killed the server for lack of memory.",
+            self.memory_kills,
         );
         if let Some(change) = &self.last_change {
             write_change(page, change);

@@ -38,7 +38,7 @@ pub fn render(sample: &Sample, facts: &Facts) -> String {
     page.flag("redis_up", "Whether the server answers.", server.is_some());
     page.flag(
         "valkey_accepts_writes",
-        "Whether the server is a primary that is not fenced, loading or unable to write its log.",
+        "Whether the server is a primary that is not fenced, loading or unable to write its data.",
         server.is_some_and(Server::accepts_writes),
     );
     if let Some(server) = server {

@@ -100,6 +100,7 @@ impl Server {
             && !self.rejects_writes
             && info.loading.is_none()
             && info.persistence.aof_last_write_ok
+            && !info.persistence.is_failing()
     }
 
     pub(super) fn write(&self, page: &mut Page, facts: &Facts) {

@@ -57,6 +57,14 @@ fn values_have_the_units_that_their_names_promise() {
         ("aof_last_write_status:err", "redis_aof_last_write_status 0"),
         ("aof_last_write_status:err", "valkey_accepts_writes 0"),
         ("aof_last_write_status:ok", "valkey_accepts_writes 1"),
+        (
+            "aof_enabled:0\r\nrdb_last_bgsave_status:err",
+            "valkey_accepts_writes 0",
+        ),
+        (
+            "aof_enabled:1\r\nrdb_last_bgsave_status:err",
+            "valkey_accepts_writes 1",
+        ),
     ] {
         let page = page(&format!("role:master\r\n{fields}\r\n"), false);
         assert!(page.lines().any(|it| it == line), "{line}: {page}");

@@ -221,12 +221,14 @@ async fn server(
     {
         "interrupted".clone_into(tls);
     }
-    let keys = if loading {
-        0
+    let keyspace = if loading {
+        BTreeMap::new()
     } else {
-        client.key_count().await?
+        client.keyspace().await?
     };
+    let keys = keyspace.values().copied().fold(0, u64::saturating_add);
     let mut summary = summary(info, keys);
+    summary.last_database = keyspace.into_keys().next_back();
     summary.skipped_files = values.get(SERVE_STALE).is_some_and(|it| it == "no");
     summary.min_replicas = min_replicas;
     // `INFO` shows the priority of replicas only, but a primary needs the right one for when it becomes a replica.
@@ -253,7 +255,7 @@ fn summary(info: ServerInfo, keys: u64) -> Server {
     let persistence = info.persistence;
     let disk_trouble = if persistence.aof_enabled && !persistence.aof_last_write_ok {
         Some("the last write to the append-only file failed; see the server's log and the free space".to_owned())
-    } else if !persistence.rdb_last_save_ok {
+    } else if persistence.is_failing() {
         Some("the last snapshot failed; see the server's log and the free space".to_owned())
     } else {
         None
@@ -282,6 +284,7 @@ fn summary(info: ServerInfo, keys: u64) -> Server {
             .collect(),
         disk_trouble,
         keys,
+        last_database: None,
         large: info.used_memory_bytes > SLOW_TO_LOAD_BYTES,
         skipped_files: false,
         version: info.version.map(|version| version.to_string()),

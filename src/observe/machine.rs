@@ -1,16 +1,23 @@
 //! Observes this machine: its processes, files and memory.
 
-use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, path::PathBuf};
+use std::{
+    collections::BTreeMap, ffi::OsString, net::IpAddr, path::PathBuf, pin::pin, time::Duration,
+};
 
+use tokio::time::timeout;
 use tracing::warn;
 
 use crate::{
     clients::endpoint,
     context::{Context, WORKLOAD_VARIABLE},
+    last_start::LastStart,
     limits::SLOW_TO_LOAD_BYTES,
     peer_tls, position, settings,
 };
-use juju::Environment;
+use juju::{
+    Environment,
+    hook_tools::{Status, StatusKind},
+};
 use planner::{
     foreign_data,
     observation::{Local, Process, SentinelFile, Storage},
@@ -26,6 +33,9 @@ use workload::{
     Backend as _, Kind, Launch, Layout, PebbleWorkload, ServerBinary, Service, ServiceStatus,
     SystemdWorkload, Workload, WorkloadError, machine,
 };
+
+/// Time without an answer from the disk after which the status says so. A small write takes a busy disk a few seconds.
+const DISK_SILENCE: Duration = Duration::from_secs(10);
 
 /// Opens the workload on the attached storage, or records why the storage cannot be used.
 pub(super) async fn open(ctx: &mut Context) {
@@ -45,7 +55,7 @@ pub(super) async fn open(ctx: &mut Context) {
         Workload::Pebble(pebble) => Workload::Pebble(pebble.with_memory().await),
         ready => ready,
     };
-    if let Err(problem) = prepare(&workload).await {
+    if let Err(problem) = prepare_or_report(ctx, &workload).await {
         // Include the cause, for example that the disk is full.
         let problem = anyhow::Error::new(problem);
         ctx.juju.storage = Storage::Problem(format!("{problem:#}"));
@@ -141,6 +151,33 @@ pub(crate) fn run_dir(env: &Environment) -> PathBuf {
     agent.join("valkey")
 }
 
+/// As [`prepare`]. If the disk hangs, so does this hook, and no other one can correct the statuses that it leaves.
+async fn prepare_or_report(ctx: &Context, workload: &Workload) -> Result<(), WorkloadError> {
+    let mut prepared = pin!(prepare(workload));
+    if let Ok(result) = timeout(DISK_SILENCE, &mut prepared).await {
+        return result;
+    }
+    warn!("The storage does not respond");
+    let unit = Status::new(
+        StatusKind::Blocked,
+        "the storage does not respond: check its disk",
+    );
+    // If Juju does not answer either, the hook fails later.
+    drop(ctx.tools.status_set(&unit).await);
+    if ctx.juju.leader {
+        let text = format!(
+            "the storage of {} does not respond; see the other units",
+            ctx.juju.me
+        );
+        drop(
+            ctx.tools
+                .status_set_app(&Status::new(StatusKind::Waiting, text))
+                .await,
+        );
+    }
+    prepared.await
+}
+
 async fn prepare(workload: &Workload) -> Result<(), WorkloadError> {
     workload.make_dirs().await?;
     workload.check_data_dir().await?;
@@ -159,6 +196,17 @@ pub(super) async fn identity(workload: &Workload) -> Option<Identity> {
 pub(super) async fn has_sentinel_file(workload: &Workload) -> bool {
     let own = sentinel_file(workload).await;
     own.is_some_and(|own| is_sentinels_own(&own))
+}
+
+/// Returns whether Sentinel's file has the id of another unit's Sentinel, because the disk is a copy.
+pub(crate) fn is_copied_sentinel(ctx: &Context, file: &[u8]) -> bool {
+    let file = String::from_utf8_lossy(file);
+    let id = file
+        .lines()
+        .find_map(|line| line.strip_prefix("sentinel myid "));
+    id.is_some_and(|id| {
+        planner::facts::is_copied_id(id, &ctx.juju.me, &ctx.juju.mine, &ctx.juju.peers)
+    })
 }
 
 /// Reads Sentinel's configuration file, if it can be read.
@@ -257,7 +305,14 @@ pub(super) async fn observe(
         }
         local.complete_data = !unreadable && (clean || logged);
     }
-    if let Some(own) = sentinel_file(workload).await {
+    let last_start_of_server = LastStart::read(workload).await;
+    local.needs_more_databases =
+        last_start_of_server.is_some_and(|it| it.too_few == Some(ctx.options.databases));
+    let own = sentinel_file(workload).await;
+    if own.as_ref().is_some_and(|own| is_copied_sentinel(ctx, own)) {
+        // The others count both as one. The planner starts it again as after the loss of its file.
+        local.sentinel = Process::Stopped;
+    } else if let Some(own) = own {
         local.has_sentinel_file = is_sentinels_own(&own);
         let (primary, epoch) = SentinelSettings::remembered(&String::from_utf8_lossy(&own));
         local.sentinel_file = SentinelFile { primary, epoch };

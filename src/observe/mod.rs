@@ -10,7 +10,7 @@ mod machine;
 pub(crate) use self::{
     cluster::within_limit,
     credentials::{SecretProblem, read_named, system_users, with_system_users},
-    machine::{is_of_this_machine, kind, run_dir},
+    machine::{is_copied_sentinel, is_of_this_machine, kind, run_dir},
 };
 pub use self::{
     cluster::{lease_owner, observe, unit_of_lease},

@@ -15,7 +15,7 @@ use crate::{
     stale_primary::StalePrimary,
     status,
 };
-use juju::hook_tools::LogLevel;
+use juju::hook_tools::{LogLevel, Status, StatusKind};
 use planner::{
     Intent, Observation, Plan, Reason, Severity, UnitName, observation::Process,
     peer_data::UnitState,
@@ -140,9 +140,10 @@ pub(super) async fn show(
     let unit = match (failure, &ctx.missing) {
         // The planner knows only that there is no server, not why.
         (_, Some(missing)) => status::with_role(seen, missing.clone()),
-        (Some(failure), None) if plan.reason().is_none() => {
-            status::with_role(seen, status::of_failure(&failure.error))
-        }
+        (Some(failure), None) if plan.reason().is_none() => status::with_causes(
+            ctx,
+            status::with_role(seen, status::of_failure(&failure.error)),
+        ),
         _ if detached => status::of_reason(&Reason::Detached),
         _ if leaving => status::of_reason(&Reason::Leaving),
         _ => {
@@ -168,10 +169,11 @@ pub(super) async fn show(
     let away = seen
         .copy_left_on_storage(&ctx.juju.app_wanted)
         .filter(|_| leaving && !detached)
-        .map(|copy| status::of_reason(&copy.away()));
+        // Nothing is wrong with an application that is removed, or scaled to zero.
+        .map(|copy| Status::new(StatusKind::Waiting, copy.away().to_string()));
     if let Some(away) = &away {
         let line = format!("All units are being removed; {}", away.message);
-        ctx.tools.juju_log(LogLevel::Warning, &line).await?;
+        ctx.tools.juju_log(LogLevel::Info, &line).await?;
     }
     let application = async {
         match away {

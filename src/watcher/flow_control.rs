@@ -8,7 +8,7 @@ use tracing::{debug, warn};
 
 use crate::limits::{FLOW_CONTROL_PAUSE, FLOW_CONTROL_REPORT};
 use planner::limits::TARGET_SILENCE_MAX_S;
-use valkey::{ServerInfo, configuration::replica_buffer_bytes};
+use valkey::ServerInfo;
 
 use super::local_server::{Heard, News};
 
@@ -19,7 +19,14 @@ pub(super) async fn guard(mut news: News) {
         let Heard::Answer(answer) = news.next().await else {
             continue;
         };
-        let Some(behind_bytes) = excessive_lag(&answer.info, answer.fence) else {
+        // The buffer is at least as large as the backlog, so the server is rarely asked for it.
+        if excessive_lag(&answer.info, answer.fence, answer.info.backlog_bytes).is_none() {
+            continue;
+        }
+        let buffer_bytes = answer.client.replica_buffer_bytes().await.ok().flatten();
+        let Some(behind_bytes) =
+            buffer_bytes.and_then(|it| excessive_lag(&answer.info, answer.fence, it))
+        else {
             continue;
         };
         if Instant::now() >= next_report {
@@ -40,7 +47,7 @@ pub(super) async fn guard(mut news: News) {
 
 /// Returns how many bytes the slowest of the `needed` best replicas is behind, if that fills a quarter of its buffer:
 /// half of what it may fill for long. Replicas that are silent or not needed slow nobody down.
-fn excessive_lag(info: &ServerInfo, needed: u64) -> Option<u64> {
+fn excessive_lag(info: &ServerInfo, needed: u64, buffer_bytes: u64) -> Option<u64> {
     let mut lags: Vec<u64> = info
         .replicas
         .iter()
@@ -49,7 +56,7 @@ fn excessive_lag(info: &ServerInfo, needed: u64) -> Option<u64> {
         .collect();
     lags.sort_unstable();
     let lag = *lags.get(usize::try_from(needed).ok()?.checked_sub(1)?)?;
-    (lag > replica_buffer_bytes(info.backlog_bytes) / 4).then_some(lag)
+    (lag > buffer_bytes / 4).then_some(lag)
 }
 
 #[cfg(test)]
@@ -75,7 +82,7 @@ mod tests {
                 format!("slave0:ip=10.0.0.1,port=6379,state=online,offset={offset},lag={lag}\n")
             });
             let text = format!("role:master\nmaster_repl_offset:{end}\n{}", lines.concat());
-            let lag = excessive_lag(&ServerInfo::parse(&text).unwrap(), needed);
+            let lag = excessive_lag(&ServerInfo::parse(&text).unwrap(), needed, 512 << 20);
             assert_eq!(
                 lag.map(|bytes| bytes >> 20),
                 expected,

@@ -11,6 +11,8 @@
 //! Nor does it kill a server whose write fence was engaged when it last answered: that one rejects the waiting writes,
 //! and its data may not be on disk.
 //!
+//! Nor one that has been started since the watcher last saw a primary, and is only slow to answer.
+//!
 //! If the whole machine froze, the watcher froze with it. That counts as silence, too.
 
 use tokio::time::timeout;
@@ -18,10 +20,15 @@ use tracing::warn;
 
 use crate::{
     clients::server_client,
+    last_start::{Kills, LastStart},
     limits::{FROZEN_ASK_LIMIT, FROZEN_SILENCE},
     position,
 };
-use planner::peer_data::{Identity, Position};
+use planner::{
+    frozen::{self, Silent},
+    peer_data::Identity,
+    starting::Killer,
+};
 use valkey::{Credentials, Role};
 use workload::{Backend as _, Service, Signal, Workload};
 
@@ -39,23 +46,23 @@ pub(super) async fn guard(
     mut news: News,
     waker: &Waker,
 ) {
-    let mut fenced = false;
+    let mut refused_writes = false;
     loop {
         match news.next().await {
             // A server that is busy with a script resumes like a frozen one.
             Heard::Silence(silent_for) | Heard::Busy(silent_for)
-                if silent_for >= FROZEN_SILENCE && !fenced => {}
+                if silent_for >= FROZEN_SILENCE => {}
             Heard::Answer(answer) => {
-                fenced = answer.rejects_writes();
+                refused_writes = answer.rejects_writes() || answer.info.role == Role::Replica;
                 continue;
             }
-            Heard::Silence(_) | Heard::Busy(_) => continue,
-            Heard::Ended => {
-                fenced = false;
-                continue;
-            }
+            Heard::Silence(_) | Heard::Busy(_) | Heard::Ended => continue,
         }
-        if let Some(successor) = replaced_by(workload, address, credentials).await {
+        if let Some(epoch) = epoch_as_primary(workload, refused_writes).await
+            && let Some(successor) = replaced_by(workload, address, credentials, epoch).await
+            // The questions take time, in which the server may have ended and started again.
+            && position::is_of_last_start(workload).await
+        {
             kill(workload, &successor, waker).await;
         }
         // Otherwise, an isolated server that answers would seem frozen as long as the Sentinels do not.
@@ -63,32 +70,29 @@ pub(super) async fn guard(
     }
 }
 
-/// Returns the host of the new primary, if the local server was the primary and has certainly been replaced.
+async fn epoch_as_primary(workload: &Workload, refused_writes: bool) -> Option<u64> {
+    let identity = workload.read_identity::<Identity>().await.ok().flatten();
+    frozen::epoch_as_primary(Silent {
+        watched: position::recorded(workload).await.as_ref(),
+        is_same_process: position::is_of_last_start(workload).await,
+        recorded: identity.and_then(|it| it.position).as_ref(),
+        refused_writes,
+    })
+}
+
+/// Returns the host of the new primary, if the one of `epoch` has certainly been replaced.
 async fn replaced_by(
     workload: &Workload,
     address: &str,
     credentials: &Credentials,
+    epoch: u64,
 ) -> Option<String> {
-    // A replica does not acknowledge writes when it resumes.
-    let last = position::recorded(workload)
-        .await
-        .filter(|last| last.primary)?;
-    // After a switchover, a server that shuts down is silent while it saves its data.
-    let recorded = workload.read_identity::<Identity>().await.ok().flatten();
-    if let Some(since) = recorded.and_then(|recorded| recorded.position)
-        && became_replica(&last, &since)
-    {
-        return None;
-    }
     let views = sentinels::views(workload, address, credentials).await?;
-    let all = views.len();
-    let named: Vec<String> = views
-        .into_iter()
-        .flatten()
-        .filter(|view| view.config_epoch > last.epoch)
-        .map(|view| view.address.host().to_owned())
+    let named: Vec<_> = views
+        .iter()
+        .map(|view| view.as_ref().map(|it| (it.address.host(), it.config_epoch)))
         .collect();
-    let successor = majority(&named, all).filter(|host| *host != address)?;
+    let successor = frozen::successor(&named, epoch, address)?;
     let info = timeout(FROZEN_ASK_LIMIT, async {
         server_client(successor, credentials)
             .await
@@ -105,23 +109,19 @@ async fn replaced_by(
     is_primary.then(|| successor.to_owned())
 }
 
-/// Returns whether a hook has recorded since `last` that the server became a replica.
-fn became_replica(last: &Position, since: &Position) -> bool {
-    !since.primary && since.epoch > last.epoch
-}
-
-/// Returns the host that more than half of `all` Sentinels name.
-fn majority(named: &[String], all: usize) -> Option<&str> {
-    named
-        .iter()
-        .find(|host| named.iter().filter(|other| other == host).count() > all / 2)
-        .map(String::as_str)
-}
-
 /// Kills the server. The pre-start check brings it back as a replica.
 async fn kill(workload: &Workload, successor: &str, waker: &Waker) {
+    let mark = LastStart::mark(workload).await;
     match workload.signal(Service::Server, Signal::Kill).await {
         Ok(()) => {
+            // The record only explains the end, and a disk that hangs may be why the server froze.
+            drop(
+                timeout(
+                    FROZEN_ASK_LIMIT,
+                    Kills::add(workload, mark, Killer::Watcher),
+                )
+                .await,
+            );
             warn!(successor, "Killed a frozen primary that had been replaced");
             waker.wake("a frozen primary was killed");
         }
@@ -129,53 +129,5 @@ async fn kill(workload: &Workload, successor: &str, waker: &Waker) {
             error = format!("{error:#}"),
             "Cannot kill a frozen primary that was replaced"
         ),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_majority_is_of_all_sentinels() {
-        for (named, all, expected) in [
-            ("a a", 3, Some("a")),
-            ("a", 3, None),
-            ("a b", 3, None),
-            ("a a b", 3, Some("a")),
-            ("a a", 4, None),
-            ("a a b b b", 5, Some("b")),
-            ("", 1, None),
-            ("a", 1, Some("a")),
-        ] {
-            let hosts: Vec<String> = named.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(majority(&hosts, all), expected, "{named} of {all}");
-        }
-    }
-
-    #[test]
-    fn only_a_later_configuration_makes_a_primary_a_replica() {
-        let at = |primary, epoch| Position {
-            history: "h".to_owned(),
-            offset: 1,
-            epoch,
-            primary,
-            clean: false,
-            outdated: None,
-            recorded_at: 1,
-        };
-        for (last, since, expected) in [
-            (at(true, 3), at(false, 4), true),
-            // Recorded before the server was promoted.
-            (at(true, 4), at(false, 3), false),
-            (at(true, 3), at(false, 3), false),
-            (at(true, 3), at(true, 4), false),
-        ] {
-            assert_eq!(
-                became_replica(&last, &since),
-                expected,
-                "{last:?} {since:?}"
-            );
-        }
     }
 }

@@ -56,11 +56,24 @@ impl Heartbeat {
     /// Sets how many other units have to hear this one. 0 stops the heartbeat.
     pub(super) fn require(&self, needed: u64) {
         if *self.needed.borrow() == 0 {
-            self.contact
-                .replace(Contact::new(running_time(), self.minimum));
+            self.contact.borrow_mut().restart(running_time());
         }
         self.needed
             .send_if_modified(|known| std::mem::replace(known, needed) != needed);
+    }
+
+    /// Notices pauses of the whole machine, for as long as this future is polled.
+    pub(super) async fn notice_pauses(&self) {
+        loop {
+            let before = running_time();
+            sleep(HEARTBEAT_WAIT).await;
+            let now = running_time();
+            // The pause began at some time during the sleep.
+            let pause = now
+                .saturating_sub(before)
+                .saturating_sub(HEARTBEAT_WAIT / 2);
+            self.contact.borrow_mut().remember_pause(now, pause);
+        }
     }
 
     /// Follows the size and the forks of the local server.

@@ -1,8 +1,8 @@
 //! The watcher: a process that wakes the charm within a second of a change. It only acts by itself if waiting for a
 //! hook would take too long.
 //!
-//! It wakes the charm when the local Sentinel announces a change, when a local process exits, and when a scheduled
-//! reconcile is due. In addition, it
+//! It wakes the charm when the local Sentinel announces a change, when a local process exits, when users or the link
+//! of the local server change, and when a scheduled reconcile is due. In addition, it
 //!
 //! - records the position of the local data once per second,
 //! - keeps the write fence of a primary engaged until the Sentinels confirm the primary,
@@ -22,6 +22,8 @@
 //!
 //! A parent process starts the watcher again when it exits.
 
+mod drift;
+mod exits;
 mod fast_failover;
 mod fence;
 mod flow_control;
@@ -61,7 +63,7 @@ use valkey::{
     events::{InstanceEvent, InstanceKind, SentinelEvent, SentinelEvents},
     limits::{DETECTION_DEFAULT, EPOCH_MAX, SENTINEL_PORT},
 };
-use workload::{self, Backend as _, Layout, Service, ServiceStatus, Workload};
+use workload::{self, Layout, Service, Workload};
 
 use local_server::{LocalServer, News};
 use wake::{Pending, Schedule};
@@ -110,8 +112,10 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = waker.serve() => {}
         () = Box::pin(announcements(&workload, &file.address, &credentials, &waker, &outage, [&switched, &replaced])) => {}
         () = Box::pin(services::keep(&file, &credentials, &workload, &switched)) => {}
-        () = watch_process(&workload, Service::Server, &waker) => {}
-        () = watch_process(&workload, Service::Sentinel, &waker) => {}
+        () = Box::pin(exits::watch(&workload, Service::Server, &waker)) => {}
+        () = Box::pin(exits::watch(&workload, Service::Sentinel, &waker)) => {}
+        () = Box::pin(drift::guard(&workload, server.news(), &waker)) => {}
+        () = heartbeat.notice_pauses() => {}
         () = Box::pin(server.ask_forever()) => {}
         () = check_every_second(&workload, &file.address, &credentials, server.news(), &waker) => {}
         () = frozen::guard(&workload, &file.address, &credentials, server.news(), &waker) => {}
@@ -231,20 +235,6 @@ async fn is_replacement(workload: &Workload, event: &SentinelEvent, address: &st
         | SentinelEvent::Tilt(_)
         | SentinelEvent::Epoch(_)
         | SentinelEvent::Other(_) => false,
-    }
-}
-
-/// Wakes the charm when a local process exits.
-async fn watch_process(workload: &Workload, service: Service, waker: &Waker) {
-    loop {
-        let running = workload
-            .status(service)
-            .await
-            .is_ok_and(ServiceStatus::is_running);
-        if running && workload.exited(service).await.is_ok() {
-            waker.wake("a local process has exited");
-        }
-        sleep(WATCH_PERIOD / 4).await;
     }
 }
 

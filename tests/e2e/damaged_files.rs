@@ -105,8 +105,12 @@ fn a_unit_with_unreadable_data_copies_it_from_the_primary() {
     // Without append-only files, the server loads the snapshot.
     model.configure(&[("persistence", "rdb")]);
     let replica = model.settled(3, A_UNIT).replicas.remove(0);
-    model.handle(&["kill", &replica.name]);
     let folder = storage(&model, &replica);
+    model.wait_until("the unused log is gone", A_UNIT, || {
+        let is_there = folder.join("data/appendonlydir").exists();
+        (!is_there).then_some(()).ok_or(String::new())
+    });
+    model.handle(&["kill", &replica.name]);
     let before = kept(&folder).len();
     fs::write(folder.join("data/dump.rdb"), "REDIS0011 and no more").unwrap();
     model.handle(&["reboot", &replica.name]);

@@ -254,7 +254,8 @@ fn a_primary_is_replaced_after_all_clocks_were_set_back() {
     let version = version_of(Path::new("valkey-server"));
     let warning = Warning::of(version, "").map(|warning| warning.short());
     let verified = model.run(&primary.name, "verify", &[]).all();
-    for text in [&primary.message, &verified] {
+    let leader = model.unit(&testkit::hooks::leader(&model));
+    for text in [&leader.message, &verified] {
         let is_shown = text.contains("has known vulnerabilities");
         assert_eq!(is_shown, warning.is_some(), "{version}: {text}");
         assert!(

@@ -132,6 +132,7 @@ fn server(world: &World, viewer: Id, id: Id) -> Seen<Server> {
             })
             .collect(),
         disk_trouble: None,
+        last_database: None,
         keys: 1,
         skipped_files: false,
         // Only long copies take time in this model.
@@ -248,6 +249,7 @@ pub fn observation(world: &World, me: Id, hook: &Hook, mine: &Bag) -> Observatio
         units,
         malformed: Vec::new(),
         settings: Settings {
+            databases: None,
             down_after_ms: 5000,
             start_digest: world.settings.to_string(),
             ..Settings::default()
@@ -283,6 +285,7 @@ pub fn observation(world: &World, me: Id, hook: &Hook, mine: &Bag) -> Observatio
             sentinel_version: None,
             sentinel_differs: false,
             sentinel_tls_differs: false,
+            needs_more_databases: false,
             runtime: BTreeMap::new(),
         },
         servers,

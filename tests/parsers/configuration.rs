@@ -154,6 +154,7 @@ fn sentinel_settings(host: &str, dir: PathBuf, password: &str) -> Option<Sentine
         credentials.set_password(user, Password::new(password).ok()?);
     }
     Some(SentinelSettings {
+        clients_bytes: 1 << 20,
         endpoint: Endpoint::new(host, 26379).ok()?,
         data_dir: dir,
         users_file: "/var/lib/valkey/sentinel.acl".into(),

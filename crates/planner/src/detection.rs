@@ -100,14 +100,27 @@ impl Contact {
             return;
         };
         self.lapsed |= self.is_lost(now);
+        self.remember_pause(now, pause);
+        self.excused = self.late(now).min(now.saturating_sub(asked));
+        self.due = self.due.max(now);
+        self.proved_at = asked;
+    }
+
+    /// Begins to track the contact again. A recent pause still counts.
+    pub fn restart(&mut self, now: Duration) {
+        *self = Self {
+            raised: self.raised,
+            ..Self::new(now, self.minimum)
+        };
+    }
+
+    /// Records a pause of this machine, also one in which it was replaced or was no primary.
+    pub fn remember_pause(&mut self, now: Duration, pause: Duration) {
         let wanted = whole_seconds(pause * 2);
         // Anything longer was an outage, which no detection time should hide.
         if pause < SERVER_DETECTION_MIN && wanted > self.minimum && wanted >= self.detection(now) {
             self.raised = Some((wanted, now + PAUSE_REMEMBERED));
         }
-        self.excused = self.late(now).min(now.saturating_sub(asked));
-        self.due = self.due.max(now);
-        self.proved_at = asked;
     }
 
     /// Records a check of the contact, and returns the time until the next one.
@@ -162,6 +175,20 @@ impl Contact {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_that_caused_a_failover_counts_when_the_unit_is_the_primary_again() {
+        let seconds = Duration::from_secs;
+        let mut contact = Contact::new(seconds(0), seconds(2));
+        contact.remember_pause(seconds(10), Duration::from_millis(2500));
+        contact.restart(seconds(30));
+        assert_eq!(contact.detection(seconds(30)), seconds(5));
+        assert!(!contact.is_lost(seconds(30)));
+        assert_eq!(
+            contact.detection(seconds(10) + PAUSE_REMEMBERED),
+            seconds(2)
+        );
+    }
 
     const fn ms(count: u64) -> Duration {
         Duration::from_millis(count)

@@ -267,6 +267,7 @@ pub fn seen(text: &str) -> Observation {
         units,
         malformed: Vec::new(),
         settings: Settings {
+            databases: None,
             down_after_ms: 5000,
             start_digest: "new".to_owned(),
             ..Settings::default()
@@ -302,6 +303,7 @@ pub fn seen(text: &str) -> Observation {
             sentinel_version: Some(value("voter").unwrap_or("8.0.1").to_owned()),
             sentinel_differs: flag("rebuilt"),
             sentinel_tls_differs: flag("certified"),
+            needs_more_databases: false,
             runtime: BTreeMap::new(),
         },
         servers,
@@ -368,6 +370,7 @@ fn server(kind: Kind, primary: Option<u8>, members: &[Kind]) -> Seen<Server> {
         min_replicas: u64::try_from(min_replicas_to_write(members.len())).ok(),
         replicas: attached,
         disk_trouble: None,
+        last_database: None,
         keys: if kind.empty || kind.skipped { 0 } else { 5 },
         large: kind.large,
         skipped_files: kind.skipped,

@@ -134,3 +134,12 @@ pub const OUTAGE_PATIENCE_MS: u64 = 60_000;
 /// The server accepts connections before it loads its data. Most of this time is for the check itself on a busy
 /// machine.
 pub(crate) const COMING_UP_MS: u64 = 2_000;
+
+/// Maximum number of databases of a server.
+pub const DATABASES_MAX: u32 = 10_000;
+
+/// Number of failed starts in a row after which the next one waits.
+pub const STARTS_WITHOUT_PAUSE: u32 = 3;
+
+/// How long it waits. Nothing announces that the machine has more free memory.
+pub const START_PAUSE: Duration = Duration::from_secs(30);

@@ -100,6 +100,9 @@ pub struct Settings {
     pub start_digest: String,
     /// Invalid options, each with the problem.
     pub problems: Vec<String>,
+    /// Number of databases.
+    #[serde(default)]
+    pub databases: Option<u32>,
 }
 
 /// Whether the passwords of the internal users are available.
@@ -177,6 +180,9 @@ pub struct Local {
     /// Whether a restart would change how the running Sentinel uses TLS.
     #[serde(default)]
     pub sentinel_tls_differs: bool,
+    /// Whether a start with the number of databases in the option has failed, because clients use a higher one.
+    #[serde(default)]
+    pub needs_more_databases: bool,
     /// Current values of the settings in [`Settings::runtime`], if the server answers.
     pub runtime: BTreeMap<String, String>,
 }
@@ -204,6 +210,7 @@ impl Local {
             sentinel_version: None,
             sentinel_differs: false,
             sentinel_tls_differs: false,
+            needs_more_databases: false,
             runtime: BTreeMap::new(),
         }
     }
@@ -262,6 +269,9 @@ pub struct Server {
     pub disk_trouble: Option<String>,
     /// Number of keys in all databases.
     pub keys: u64,
+    /// The highest database with keys.
+    #[serde(default)]
+    pub last_database: Option<u32>,
     /// Whether it has so much data that a copy takes seconds or more.
     #[serde(default)]
     pub large: bool,

@@ -110,6 +110,13 @@ pub enum Reason {
     LastCopy(String),
     /// The server cannot write its data to disk.
     DiskTrouble(String),
+    /// Option `databases` would remove a database that is in use.
+    HidesData {
+        /// Value of the option.
+        wanted: u32,
+        /// The highest database with keys, if that is one of them.
+        with_keys: Option<u32>,
+    },
     /// The application has less redundancy than it should.
     Degraded(String),
     /// This unit is leaving the application.
@@ -132,6 +139,7 @@ impl Reason {
             | Self::DataAway { .. }
             | Self::DataLeftBehind(_)
             | Self::DiskTrouble(_)
+            | Self::HidesData { .. }
             | Self::Detached => Severity::Blocked,
             Self::NoStorage
             | Self::NoPeerRelation
@@ -212,6 +220,7 @@ impl fmt::Display for Progress {
     }
 }
 
+#[allow(clippy::too_many_lines, reason = "one text for each reason")]
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -308,6 +317,14 @@ impl fmt::Display for Reason {
             Self::NoTarget(why) => write!(f, "waiting for a unit that can take over: {why}"),
             Self::LastCopy(why) => write!(f, "removal blocked: {why}"),
             Self::DiskTrouble(why) => write!(f, "cannot write data to disk: {why}"),
+            Self::HidesData { wanted, with_keys: Some(database) } => write!(
+                f,
+                "cannot use option databases={wanted}: database {database} has keys; move or delete them, or raise the option"
+            ),
+            Self::HidesData { wanted, with_keys: None } => write!(
+                f,
+                "cannot use option databases={wanted}: clients write to a higher database; raise the option"
+            ),
             Self::Degraded(what) => f.write_str(what),
             Self::Leaving => f.write_str("leaving"),
             Self::Detached => {

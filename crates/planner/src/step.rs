@@ -185,6 +185,7 @@ impl fmt::Display for Step {
             } => write!(f, "start the server as a replica of {host}"),
             Self::StartServer { follow: None, .. } => f.write_str("start the server as primary"),
             Self::StopServer => f.write_str("save and stop the server"),
+
             Self::StartSentinel { monitor, .. } => {
                 write!(f, "start Sentinel for primary {monitor}")
             }

@@ -77,6 +77,21 @@ pub fn says(model: &Model, unit: &str, words: &[&str]) -> Unit {
     )
 }
 
+/// Waits until a unit is `active`, and its message contains a note.
+pub fn notes(model: &Model, unit: &str, note: &str) {
+    model.wait_until(
+        &format!("{unit} is active and notes {note:?}"),
+        A_UNIT,
+        || {
+            let unit = model.unit(unit);
+            let has_it = unit.workload == "active" && unit.message.contains(note);
+            has_it
+                .then_some(())
+                .ok_or(format!("{}: {}", unit.workload, unit.message))
+        },
+    );
+}
+
 /// Waits until a unit has no more hooks to run.
 pub fn rests(model: &Model, unit: &str) {
     model.wait_until(&format!("{unit} is idle"), A_UNIT, || {

@@ -390,6 +390,7 @@ impl Cluster {
         let users = node.dir.join("sentinel.acl");
         if !file.exists() {
             let settings = SentinelSettings {
+                clients_bytes: valkey::limits::SENTINEL_CLIENTS_MEMORY_BYTES,
                 endpoint: node.sentinel.clone(),
                 data_dir: node.dir.clone(),
                 users_file: users.clone(),

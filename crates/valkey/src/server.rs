@@ -473,12 +473,55 @@ impl ServerClient {
     ///
     /// Any [`ValkeyError`].
     pub async fn key_count(&self) -> Result<u64, ValkeyError> {
+        let databases = self.keyspace().await?;
+        Ok(databases.into_values().fold(0, u64::saturating_add))
+    }
+
+    /// Returns the number of keys in each database that has some.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn keyspace(&self) -> Result<BTreeMap<u32, u64>, ValkeyError> {
         let text = self
             .connection
             .ask_text("INFO", cmd("INFO").arg("keyspace"))
             .await?;
-        let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse().ok();
-        Ok(text.lines().filter_map(keys).fold(0, u64::saturating_add))
+        let keys = |line: &str| {
+            let (database, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
+            Some((
+                database.parse().ok()?,
+                counts.split(',').next()?.parse().ok()?,
+            ))
+        };
+        Ok(text.lines().filter_map(keys).collect())
+    }
+
+    /// Returns the number of databases.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn databases(&self) -> Result<u32, ValkeyError> {
+        let found = self.config_get(&["databases"]).await?;
+        let number = found.get("databases").and_then(|it| it.parse().ok());
+        number.ok_or_else(|| {
+            self.connection
+                .misfit("CONFIG GET", "no number of databases")
+        })
+    }
+
+    /// Returns how many bytes a replica may be behind before the server disconnects it; `None` without a limit.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn replica_buffer_bytes(&self) -> Result<Option<u64>, ValkeyError> {
+        let found = self.config_get(&[BUFFER_LIMIT]).await?;
+        let bytes = found
+            .get(BUFFER_LIMIT)
+            .and_then(|it| it.split(' ').nth(1)?.parse().ok());
+        Ok(bytes.filter(|bytes| *bytes > 0))
     }
 
     /// Returns all users with their rules, in the format of an ACL file.

@@ -70,6 +70,8 @@ pub struct ServerInfo {
     pub connections: Option<Connections>,
     /// Used memory in bytes.
     pub used_memory_bytes: u64,
+    /// The part of that which counts towards the limit.
+    pub data_memory_bytes: u64,
     /// Memory limit in bytes; 0 if there is none.
     pub max_memory_bytes: u64,
     /// Size of the backlog for partial resynchronisations, in bytes.
@@ -162,6 +164,17 @@ impl Persistence {
     #[must_use]
     pub const fn rewrites_log(&self) -> bool {
         self.aof_rewrite_in_progress || self.aof_rewrite_scheduled
+    }
+
+    /// Returns whether the server cannot write the file that it depends on. Beside an append-only file, a snapshot is only
+    /// a second copy.
+    #[must_use]
+    pub const fn is_failing(&self) -> bool {
+        if self.aof_enabled {
+            !self.aof_last_write_ok
+        } else {
+            !self.rdb_last_save_ok
+        }
     }
 
     /// Returns whether writes reach no append-only file: it is off, or the server waits to try its first rewrite again.
@@ -312,6 +325,9 @@ impl ServerInfo {
             },
             connections: Connections::read(&fields),
             used_memory_bytes: number("used_memory").unwrap_or(0),
+            data_memory_bytes: number("used_memory")
+                .unwrap_or(0)
+                .saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0)),
             max_memory_bytes: number("maxmemory").unwrap_or(0),
             backlog_bytes: number("repl_backlog_size").unwrap_or(0),
             latest_fork_us: number("latest_fork_usec").unwrap_or(0),

@@ -1,14 +1,14 @@
 //! Errors of processes and files. Each text says what to do, if a person can do something.
 
 use std::io;
-use std::os::unix::process::ExitStatusExt as _;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use super::pebble::PebbleError;
 use super::{SERVER_VARIABLE, Service};
-use crate::limits::SAID_CHARACTERS_MAX;
+use crate::complaint::{Complaint, last_message};
 
 /// An error of a process or file.
 #[derive(Debug, thiserror::Error)]
@@ -206,37 +206,16 @@ impl WorkloadError {
     /// Returns the server's message about its data set, if that is why it ended.
     #[must_use]
     pub fn about_data(&self) -> Option<String> {
-        // Messages of valkey-server 8.0.1 and 9.1.2.
-        const WORDS: [&str; 8] = [
-            "reading the append only file",
-            "aof manifest",
-            "unable to obtain the aof file",
-            "error opening the append only file",
-            "wrong signature trying to load db",
-            "fatal error loading the db",
-            "unexpected eof reading rdb",
-            "internal error in rdb reading",
-        ];
-        // The data is intact but was written by a newer server.
-        const NEWER: &str = "can't handle rdb format version";
-        // SIGABRT and SIGSEGV.
-        const CRASHES: [i32; 2] = [6, 11];
         let Self::EndedAtOnce {
             service: Service::Server,
-            status,
             log,
+            ..
         } = self
         else {
             return None;
         };
-        // systemd reports only the number of a signal. A container reports 128 plus the number, as a shell does.
-        let signal = status.signal().or(status.code().map(|code| code % 128));
-        if signal.is_some_and(|signal| CRASHES.contains(&signal)) {
-            return Some("it crashed while loading".to_owned());
-        }
-        let text = log.to_lowercase();
-        let about_data = WORDS.iter().any(|words| text.contains(words)) && !text.contains(NEWER);
-        about_data.then(|| last_message(log))
+        let (complaint, message) = Complaint::in_log(log)?;
+        (complaint == Complaint::Data).then_some(message)
     }
 
     /// Returns whether the server ended because of its settings or certificates for TLS.
@@ -252,23 +231,6 @@ impl WorkloadError {
         let path = path.to_owned();
         move |source| Self::File { what, path, source }
     }
-}
-
-/// Finds the last important message in the end of a service's log.
-fn last_message(log: &str) -> String {
-    let lines = || log.split(" | ").map(str::trim);
-    let warned = lines().filter_map(|line| Some(line.split_once(" # ")?.1.trim()));
-    // Lines without a log level, but not the details that `valkey-check-aof` and its like print.
-    let plain = lines().filter_map(|line| match line.strip_prefix('[') {
-        Some(marked) => Some(marked.strip_prefix("offset ")?.split_once("] ")?.1),
-        None => Some(line),
-    });
-    let last = warned
-        .filter(|line| !line.is_empty())
-        .last()
-        .or(plain.last())
-        .unwrap_or(log);
-    last.chars().take(SAID_CHARACTERS_MAX).collect()
 }
 
 /// Why the server cannot use a data directory.
@@ -363,6 +325,8 @@ impl DataDirError {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
     use super::*;
 
     #[test]

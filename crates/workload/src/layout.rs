@@ -222,6 +222,30 @@ impl Layout {
         self.run.join(format!("{service}.started"))
     }
 
+    /// Returns the record of the server's last start.
+    #[must_use]
+    pub fn last_start(&self) -> PathBuf {
+        self.run.join("server-start.json")
+    }
+
+    /// Returns the record of who has killed the server.
+    #[must_use]
+    pub fn kills(&self) -> PathBuf {
+        self.run.join("server-kills.json")
+    }
+
+    /// Returns the record of the server's memory limit. It depends on the data, and moves with it.
+    #[must_use]
+    pub fn memory_limit(&self) -> PathBuf {
+        self.storage.join("memory-limit")
+    }
+
+    /// Returns the ACL file with which the server has refused to start, until its users have been tried one by one.
+    #[must_use]
+    pub fn refused_users(&self) -> PathBuf {
+        self.config().join("refused-users.acl")
+    }
+
     /// Returns the record of the data set that the server tried to load last.
     #[must_use]
     pub fn loading(&self) -> PathBuf {

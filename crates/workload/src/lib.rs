@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod beneath;
+mod complaint;
 mod data;
 mod data_file;
 mod error;
@@ -28,6 +29,7 @@ mod server;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod snapshot;
+mod starts;
 pub mod systemd;
 
 use std::ffi::OsString;
@@ -41,6 +43,7 @@ use serde::{Deserialize, Serialize};
 
 use files::blocking;
 
+pub use complaint::Complaint;
 pub use data::{DataPresence, FileFact, last_log};
 pub use data_file::DataFile;
 pub use error::{DataDirError, WorkloadError};
@@ -51,6 +54,7 @@ pub use preserved::{Keep, PreservedSet};
 pub use process::ProcessWorkload;
 pub use scratch::Scratch;
 pub use server::{Build, SERVER_VARIABLE, ServerBinary};
+pub use starts::LogMark;
 pub use systemd::SystemdWorkload;
 
 /// Reads a file of the unit, safely even if other users can write to its directory; `None` if it does not exist.
@@ -834,10 +838,7 @@ impl Workload {
         let layout = self.layout();
         let manifest = layout.append_only_manifest();
         let log = beneath::metadata(&manifest).is_ok();
-        let repair = if reason.starts_with(loading::ENDED) {
-            "see whether the machine has enough memory: it is tried again every ten minutes"
-                .to_owned()
-        } else if !log || reason.contains("RDB") {
+        let repair = if !log || reason.contains("RDB") || reason.contains("CRITICAL") {
             "put a backup in its place, or remove what is damaged".to_owned()
         } else {
             format!("run `valkey-check-aof --fix {}`", manifest.display())

@@ -22,15 +22,16 @@ pub const LOG_TAIL_BYTES: u64 = 1024;
 /// Largest file that is read completely, in bytes. Configurations and documents are far smaller.
 pub const FILE_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// How often a server may end while it loads the same files before they count as unreadable.
-///
-/// It can also be killed for reasons of the machine, and it reports most kinds of damage at the first attempt.
-pub const LOAD_TRIES_MAX: u32 = 5;
+/// Most that is read of the log of a failed start, in bytes. The report of a crash has about 20 kB.
+pub const START_LOG_BYTES_MAX: u64 = 128 * 1024;
 
-/// How long files count as unreadable if the server ended without a message about them.
-///
-/// It may have been killed because memory was short, and somebody may have
-/// added some since. The charm then tries again.
+/// The same in lines.
+pub const START_LOG_LINES_MAX: u32 = 2000;
+
+// Earlier releases had these.
+#[doc(hidden)]
+pub const LOAD_TRIES_MAX: u32 = 5;
+#[doc(hidden)]
 pub const LOAD_TRIED_LATELY: Duration = Duration::from_secs(600);
 
 /// Longest part of a server's message that is shown in a status, in characters.

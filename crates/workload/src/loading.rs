@@ -14,19 +14,14 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{Layout, WorkloadError, beneath, data, files};
-use crate::limits::{LOAD_TRIED_LATELY, LOAD_TRIES_MAX};
 
-/// Begins the reason if the server exited without a message about its files.
-pub(super) const ENDED: &str = "it ended";
-
-/// Failed attempts to load a data set.
+/// An attempt to load a data set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Attempts {
     /// The files, as they were before the last attempt.
     files: String,
-    /// Number of attempts.
-    count: u32,
+
     /// The server's error message, if it was about its files.
     said: Option<String>,
 }
@@ -69,7 +64,6 @@ pub(super) fn begin(layout: &Layout) -> Result<(), WorkloadError> {
     let files = files_now(layout)?;
     let before = attempts(layout).filter(|before| before.files == files);
     let attempts = Attempts {
-        count: before.as_ref().map_or(0, |before| before.count) + 1,
         said: before.and_then(|before| before.said),
         files,
     };
@@ -80,7 +74,7 @@ pub(super) fn begin(layout: &Layout) -> Result<(), WorkloadError> {
 pub(super) fn failed(layout: &Layout, said: &str) -> Result<(), WorkloadError> {
     let attempts = Attempts {
         files: files_now(layout)?,
-        count: 1,
+
         said: Some(said.to_owned()),
     };
     record(layout, &attempts)
@@ -102,12 +96,15 @@ pub(super) fn trouble(layout: &Layout) -> Result<Option<String>, WorkloadError> 
     if attempts.files.is_empty() || attempts.files != files_now(layout)? {
         return Ok(None);
     }
-    let recorded = beneath::metadata(layout.loading()).and_then(|found| found.modified());
-    let lately = recorded.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < LOAD_TRIED_LATELY));
-    let often = attempts.count >= LOAD_TRIES_MAX && lately;
-    Ok(attempts.said.or_else(|| {
-        often.then(|| format!("{ENDED} {} times while it read its files", attempts.count))
-    }))
+    Ok(attempts.said)
+}
+
+/// Returns whether a server was started with the present files, and has not loaded them.
+pub(super) fn is_unfinished(layout: &Layout) -> Result<bool, WorkloadError> {
+    match attempts(layout) {
+        Some(attempts) => Ok(attempts.files == files_now(layout)?),
+        None => Ok(false),
+    }
 }
 
 /// Finds an append-only file whose base is empty, or parts without their manifest.
@@ -162,12 +159,13 @@ mod tests {
         assert_eq!(trouble(&layout).unwrap().as_deref(), Some("bad format"));
         std::fs::write(layout.snapshot(), "repaired").unwrap();
         assert_eq!(trouble(&layout).unwrap(), None);
-        for tried in 1..=LOAD_TRIES_MAX {
-            assert_eq!(trouble(&layout).unwrap(), None, "{tried}");
+        assert!(!is_unfinished(&layout).unwrap());
+
+        // Starts that fail without a word about the files say nothing about them.
+        for _ in 0..10 {
             begin(&layout).unwrap();
         }
-        assert!(trouble(&layout).unwrap().unwrap().contains("ended"));
-        end(&layout).unwrap();
+        assert!(is_unfinished(&layout).unwrap());
         assert_eq!(trouble(&layout).unwrap(), None);
         // A damaged record is ignored.
         std::fs::write(layout.loading(), "").unwrap();

@@ -42,14 +42,19 @@ fn older(path: &Path) -> PathBuf {
 
 /// Returns what was written after `offset`, at most the last [`LOG_TAIL_BYTES`], on one line.
 pub(super) fn tail(path: &Path, offset: u64) -> String {
+    end(path, offset, LOG_TAIL_BYTES)
+}
+
+/// As [`tail`], with another bound.
+pub(super) fn end(path: &Path, offset: u64, bytes_max: u64) -> String {
     let read = || -> io::Result<Vec<u8>> {
         let mut file = beneath::open(path)?;
         let length = file.metadata()?.len();
         file.seek(SeekFrom::Start(
-            offset.max(length.saturating_sub(LOG_TAIL_BYTES)),
+            offset.max(length.saturating_sub(bytes_max)),
         ))?;
         let mut bytes = Vec::new();
-        file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
+        file.take(bytes_max).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
     let bytes = read().unwrap_or_default();

@@ -48,6 +48,16 @@ pub fn running_time() -> Duration {
     )
 }
 
+/// Returns how many processes the kernel has killed for lack of memory, if it says so.
+#[must_use]
+pub fn memory_kills() -> Option<u64> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::machine(|_| ()).is_some() {
+        return None;
+    }
+    crate::memory::kills()
+}
+
 /// Returns whether an address belongs to this machine.
 #[must_use]
 pub fn has_address(address: IpAddr) -> bool {

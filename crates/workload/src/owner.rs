@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tracing::warn;
+use tracing::info;
 
 use super::files::{self, blocking};
 use super::{Layout, WorkloadError, beneath};
@@ -60,7 +60,7 @@ fn change_owner(directory: &Path, owner: Owner) -> Result<(), WorkloadError> {
     let changed = beneath::change_owner(directory, owner.user, owner.group)
         .map_err(WorkloadError::file("change the owner of", directory))?;
     if changed {
-        warn!(path = %directory.display(), user = owner.user, "Changed the owner of files to the service's user");
+        info!(path = %directory.display(), user = owner.user, "Changed the owner of files to the service's user");
     }
     Ok(())
 }

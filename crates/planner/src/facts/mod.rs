@@ -2,6 +2,7 @@
 //!
 //! Everything here follows from one [`Observation`]. Hosts are resolved to units, so that the rules speak of units.
 
+mod copied_disk;
 mod members;
 mod newest_copy;
 mod raw_addresses;
@@ -14,6 +15,7 @@ pub use self::{
     replication::compare,
     sentinels::Consensus,
 };
+pub use copied_disk::is_copied_id;
 
 use super::{
     names::UnitName,

@@ -10,7 +10,7 @@ use crate::{
     observation::{Known, Monitor, Observation, Role, Server, Unit},
     peer_data::UnitState,
     reason::Reason,
-    refresh,
+    refresh, starting,
     step::Step,
 };
 
@@ -50,6 +50,7 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
             let trouble = server.disk_trouble.clone();
             trouble.map(|trouble| Plan::Wait(Reason::DiskTrouble(trouble)))
         })
+        .or_else(|| starting::hidden_data(seen).map(Plan::Wait))
         .unwrap_or(Plan::Done)
 }
 

@@ -11,12 +11,14 @@ use crate::{
     peer_data::LockPurpose,
     reason::Reason,
     refresh::{Standing, Work, obstacle_by_others, older, pending, sentinel_is_outdated, standing},
+    starting::hidden_data,
     step::{Load, Step},
 };
 
 /// Plans a restart of this member's processes, if one is pending.
 pub(super) fn plan(seen: &Observation, server: &Server) -> Option<Plan> {
-    let Some(work) = pending(seen, server) else {
+    let is_safe = |work: &Work| *work == Work::Sentinel || hidden_data(seen).is_none();
+    let Some(work) = pending(seen, server).filter(is_safe) else {
         // Others may wait for the lock.
         let requested = seen.mine().data.lock.wants == Some(LockPurpose::Restart);
         let why = "no restart is needed anymore";

@@ -166,6 +166,7 @@ impl Cluster {
                     lag_s: replica.lag_s,
                 })
                 .collect(),
+            last_database: None,
             disk_trouble: facts
                 .disk_trouble
                 .then(|| "the last write to the append-only file failed".to_owned()),

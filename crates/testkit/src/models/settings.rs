@@ -3,7 +3,7 @@
 /// Settings that the charm asks for or changes, with what Valkey 8.0.1 has by default.
 ///
 /// Those that the models live by are kept where they matter: see [`super::server::Server`].
-const DEFAULTS: [(&str, &str); 18] = [
+const DEFAULTS: [(&str, &str); 23] = [
     ("aof-timestamp-enabled", "no"),
     ("busy-reply-threshold", "5000"),
     ("client-output-buffer-limit", "slave 268435456 67108864 60"),
@@ -21,6 +21,11 @@ const DEFAULTS: [(&str, &str); 18] = [
     ("replica-serve-stale-data", "yes"),
     ("save", "3600 1 300 100 60 10000"),
     ("timeout", "0"),
+    ("masteruser", ""),
+    ("propagation-error-behavior", "ignore"),
+    ("repl-timeout", "60"),
+    ("replica-read-only", "yes"),
+    ("stop-writes-on-bgsave-error", "yes"),
     ("tls-replication", "no"),
 ];
 

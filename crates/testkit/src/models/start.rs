@@ -30,6 +30,12 @@ impl Cluster {
                 "min-replicas-to-write" => server.min_replicas = number(value),
                 "min-replicas-max-lag" => server.max_lag = number(value) * 1_000,
                 "appendonly" => server.append_only = value == "yes",
+                "primaryauth" => {
+                    server.settings.set("masterauth", value);
+                }
+                "primaryuser" => {
+                    server.settings.set("masteruser", value);
+                }
                 // What the models do not know changes nothing in them.
                 _ => {
                     server.settings.set(name, value);

@@ -145,6 +145,12 @@ fn user(
     if length > CLIENT_RESOURCE_MAX_BYTES || resources.iter().any(invalid) {
         return Err(InvalidResource::Characters);
     }
+    // A server refuses any pattern beside the one for all channels.
+    let resources = if resources.contains(&"*") {
+        &["*"]
+    } else {
+        resources
+    };
     let without = |reserved| -> Result<Vec<String>, InvalidResource> {
         let all: Result<Vec<_>, _> = resources.iter().map(|it| patterns(it, reserved)).collect();
         Ok(all?.concat())

@@ -4,6 +4,7 @@
 //! [`crate::Password`]). Paths are validated here. A value that could end its line or its quotes is an error; nothing
 //! is escaped.
 
+mod budget;
 mod clients;
 mod options;
 mod sentinel;
@@ -15,6 +16,7 @@ use std::path::Path;
 use crate::Endpoint;
 use crate::limits::TCP_KEEPALIVE;
 
+pub use budget::Budget;
 pub use clients::{
     InvalidResource, client_user, declared_user, is_client_user, is_declared, open_default_user,
     request_id, sentinel_client_user, sentinel_declared_user,
@@ -26,7 +28,7 @@ pub use sentinel::{
     SentinelSettings, SentinelTls, epoch_lines, is_sentinels_own, without_passwords,
 };
 pub use server::{
-    AFTER_SYNC, PeerTls, SERVE_STALE, ServerSettings, StartFrom, TLS_REPLICATION,
+    AFTER_SYNC, PeerTls, SERVE_STALE, ServerSettings, StartFrom, TLS_REPLICATION, databases_in,
     replica_buffer_bytes, tls_settings, without_tls,
 };
 pub(crate) use server::{BUFFER_LIMIT, buffer_limits};

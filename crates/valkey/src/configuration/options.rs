@@ -72,7 +72,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            max_memory: MemoryLimit::None,
+            max_memory: MemoryLimit::Auto,
             eviction: EvictionPolicy::NoEviction,
             persistence: Persistence::Aof,
             detection: DETECTION_DEFAULT,
@@ -290,6 +290,10 @@ fn bytes(text: &str) -> Option<u64> {
 /// Memory limit of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemoryLimit {
+    /// The charm chooses.
+    Auto,
+    /// What the charm has chosen for one unit, in bytes; 0 for no limit.
+    Chosen(u64),
     /// No limit.
     None,
     /// A number of bytes.
@@ -301,12 +305,12 @@ pub enum MemoryLimit {
 impl MemoryLimit {
     /// Returns the limit in bytes on a unit with `total_bytes` of memory, or 0 for no limit.
     ///
-    /// If the unit's memory is unknown, a percentage means no limit.
+    /// If the unit's memory is unknown, a percentage means no limit. [`super::Budget`] says what a server gets.
     #[must_use]
     pub const fn bytes(self, total_bytes: Option<u64>) -> u64 {
         match (self, total_bytes) {
-            (Self::None, _) | (Self::Percent(_), None) => 0,
-            (Self::Bytes(bytes), _) => bytes,
+            (Self::Auto | Self::None, _) | (Self::Percent(_), None) => 0,
+            (Self::Bytes(bytes) | Self::Chosen(bytes), _) => bytes,
             (Self::Percent(percent), Some(total)) => total / 100 * percent as u64,
         }
     }

@@ -6,10 +6,7 @@ use std::time::Duration;
 
 use super::server::add_tls;
 use super::{InvalidSetting, Lines, LogLevel, PeerTls};
-use crate::limits::{
-    EPOCH_MAX, FAILOVER_TIMEOUT, MONITOR_NAME, PARALLEL_SYNCS, SENTINEL_CLIENTS_MEMORY_BYTES,
-    SENTINEL_TLS_PORT,
-};
+use crate::limits::{EPOCH_MAX, FAILOVER_TIMEOUT, MONITOR_NAME, PARALLEL_SYNCS, SENTINEL_TLS_PORT};
 use crate::{Credentials, Endpoint, InternalUser};
 
 /// The setting that limits the memory of client buffers.
@@ -38,6 +35,8 @@ pub struct SentinelSettings {
     pub credentials: Credentials,
     /// Log level.
     pub log_level: LogLevel,
+    /// Limit of the buffers of its clients, in bytes. A file that has one keeps it.
+    pub clients_bytes: u64,
     /// How Sentinel uses TLS, if it does.
     pub tls: Option<SentinelTls>,
 }
@@ -66,7 +65,7 @@ impl SentinelSettings {
         lines.add("daemonize", "no");
         lines.add("logfile", "\"\"");
         lines.add("loglevel", self.log_level);
-        lines.add(CLIENTS_MEMORY, SENTINEL_CLIENTS_MEMORY_BYTES);
+        lines.add(CLIENTS_MEMORY, self.clients_bytes);
         lines.add_path("dir", &self.data_dir)?;
         lines.add_path("aclfile", &self.users_file)?;
         self.add_tls(&mut lines)?;
@@ -223,7 +222,7 @@ impl SentinelSettings {
         let mut lines = Lines::default();
         let mut changed = !text.lines().any(|line| line.starts_with(CLIENTS_MEMORY));
         if changed {
-            lines.add(CLIENTS_MEMORY, SENTINEL_CLIENTS_MEMORY_BYTES);
+            lines.add(CLIENTS_MEMORY, self.clients_bytes);
         }
         let own_tls = |line: &&str| line.starts_with("tls-");
         let mut tls = Lines::default();
@@ -364,6 +363,7 @@ mod tests {
 
     fn settings(host: &str) -> SentinelSettings {
         SentinelSettings {
+            clients_bytes: 64 << 20,
             endpoint: Endpoint::new(host, 26379).unwrap(),
             data_dir: "/var/lib/s".into(),
             users_file: "/etc/s.acl".into(),

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{InvalidSetting, Lines, Options, Persistence, max_lag_seconds};
+use super::{Budget, InvalidSetting, Lines, Options, Persistence, max_lag_seconds};
 use crate::limits::{
-    CLIENTS_MEMORY_MIN_BYTES, CLIENTS_RESERVED, REPL_BACKLOG_DEFAULT_MAX_BYTES,
-    REPL_BACKLOG_DEFAULT_MIN_BYTES, REPL_BACKLOG_MIN_BYTES, REPL_PING_PERIOD, REPL_TIMEOUT,
-    REPLICA_BUFFER_MIN_BYTES, REPLICA_BUFFER_SOFT_FOR, SCRIPT_MARGIN, SERVER_PORT, SERVER_TLS_PORT,
-    SHUTDOWN_REPLICA_WAIT,
+    CLIENTS_RESERVED, REPL_PING_PERIOD, REPL_TIMEOUT, REPLICA_BUFFER_MIN_BYTES,
+    REPLICA_BUFFER_SOFT_FOR, SCRIPT_MARGIN, SERVER_PORT, SERVER_TLS_PORT, SHUTDOWN_REPLICA_WAIT,
 };
 use crate::{Endpoint, InternalUser, Password, Version};
 
@@ -29,6 +27,8 @@ pub const AFTER_SYNC: [&str; 2] = ["appendonly", SERVE_STALE];
 pub enum StartFrom {
     /// From the append-only file if that is enabled, otherwise from the snapshot.
     Persistence,
+    /// From the append-only file, also if the options no longer ask for one. The caller disables it at run time then.
+    Log,
     /// From the snapshot of a graceful shutdown.
     ///
     /// Only a snapshot contains the replication offset, so a replica that starts from it can resume with a partial
@@ -115,7 +115,14 @@ pub fn tls_settings(
     settings
 }
 
-/// Returns how many bytes a replica may be behind before a primary with this backlog disconnects it.
+/// Returns the number of databases in the text of a configuration file.
+#[must_use]
+pub fn databases_in(file: &str) -> Option<u32> {
+    let mut lines = file.lines();
+    lines.find_map(|line| line.strip_prefix("databases ")?.parse().ok())
+}
+
+/// Returns how many bytes a replica may be behind a primary with this backlog, if the unit has the memory.
 #[must_use]
 pub fn replica_buffer_bytes(backlog_bytes: u64) -> u64 {
     backlog_bytes
@@ -250,7 +257,7 @@ impl ServerSettings {
         lines.add("replica-priority", 0);
         let is_empty = self.start_from == StartFrom::Nothing;
         lines.add(SERVE_STALE, if is_empty { "no" } else { "yes" });
-        lines.add("replica-read-only", "yes");
+
         // Send snapshots directly to the replica instead of writing them to the primary's disk first. Do not wait for
         // more replicas, because units join one at a time.
         lines.add("repl-diskless-sync", "yes");
@@ -265,13 +272,16 @@ impl ServerSettings {
         // Keep the backlog as long as the process runs, so that replicas can resume even after an hour without any.
         lines.add("repl-backlog-ttl", 0);
         lines.add("repl-ping-replica-period", REPL_PING_PERIOD.as_secs());
-        lines.add("repl-timeout", REPL_TIMEOUT.as_secs());
+
         lines.add("repl-disable-tcp-nodelay", "no");
     }
 
     fn add_persistence(&self, lines: &mut Lines) {
-        let aof = self.options.persistence == Persistence::Aof
-            && self.start_from == StartFrom::Persistence;
+        let aof = match self.start_from {
+            StartFrom::Persistence => self.options.persistence == Persistence::Aof,
+            StartFrom::Log => true,
+            StartFrom::Snapshot | StartFrom::Nothing => false,
+        };
         lines.add("appendonly", if aof { "yes" } else { "no" });
         lines.add("appendfsync", "everysec");
         lines.add("appenddirname", "appendonlydir");
@@ -279,9 +289,9 @@ impl ServerSettings {
         // After a power failure, the file may end in the middle of a command. Everything before that is valid.
         lines.add("aof-load-truncated", "yes");
         lines.add("aof-use-rdb-preamble", "yes");
-        // Detect damaged snapshots, and refuse writes after a failed snapshot so that the problem is noticed.
         lines.add("rdbchecksum", "yes");
-        lines.add("stop-writes-on-bgsave-error", "yes");
+        // The check of all memory takes minutes, in which a crashed server is not started again.
+        lines.add("crash-memcheck-enabled", "no");
     }
 
     /// Returns the settings that can be changed at run time, in the format of `CONFIG GET`.
@@ -297,7 +307,10 @@ impl ServerSettings {
             Persistence::Rdb => "900 1 300 100 60 10000",
             Persistence::None => "",
         };
-        let buffer = replica_buffer_bytes(self.backlog_bytes());
+        let budget = self.budget();
+        let buffer = budget.replicas;
+        // A snapshot is only a second copy, unless it is all that the server writes.
+        let needs_snapshots = options.persistence == Persistence::Rdb;
         vec![
             ("appendonly", if aof { "yes" } else { "no" }.to_owned()),
             ("save", save.to_owned()),
@@ -305,12 +318,15 @@ impl ServerSettings {
             // For restores to a point in time. It costs 16 bytes a second.
             (crate::aof::TIMESTAMPS, "yes".to_owned()),
             (
-                "maxmemory",
-                options
-                    .max_memory
-                    .bytes(self.memory_total_bytes)
-                    .to_string(),
+                "stop-writes-on-bgsave-error",
+                if needs_snapshots { "yes" } else { "no" }.to_owned(),
             ),
+            // A server that goes on after a failed `SELECT` applies the next writes to another database. One that
+            // ends instead leaves its files as they are.
+            ("propagation-error-behavior", "panic".to_owned()),
+            ("replica-read-only", "yes".to_owned()),
+            ("repl-timeout", REPL_TIMEOUT.as_secs().to_string()),
+            ("maxmemory", budget.data.to_string()),
             ("maxmemory-policy", options.eviction.to_string()),
             (
                 "maxclients",
@@ -319,8 +335,8 @@ impl ServerSettings {
                     .saturating_add(CLIENTS_RESERVED)
                     .to_string(),
             ),
-            ("maxmemory-clients", self.clients_memory_bytes().to_string()),
-            ("repl-backlog-size", self.backlog_bytes().to_string()),
+            ("maxmemory-clients", budget.clients.to_string()),
+            ("repl-backlog-size", budget.backlog.to_string()),
             // A large buffer for the writes during a full sync. If it overflows, the sync starts again.
             (
                 BUFFER_LIMIT,
@@ -377,39 +393,14 @@ impl ServerSettings {
             .join(" ")
     }
 
-    /// Returns the memory limit for the buffers of all clients together, in bytes.
-    fn clients_memory_bytes(&self) -> u64 {
-        (self.memory_bytes() / 4).max(CLIENTS_MEMORY_MIN_BYTES)
-    }
-
-    /// Returns the memory available to the server in bytes: its limit, or the unit's memory; 0 if unknown.
-    fn memory_bytes(&self) -> u64 {
-        match self.options.max_memory.bytes(self.memory_total_bytes) {
-            0 => self.memory_total_bytes.unwrap_or(0),
-            limit => limit,
-        }
+    fn budget(&self) -> Budget {
+        Budget::of(self.memory_total_bytes, &self.options)
     }
 
     /// Returns the size of the backlog for partial resynchronisations, in bytes.
-    ///
-    /// Without a configured value, this is 1/32 of the memory, at least 64 MiB and at most 1 GiB: about one minute of
-    /// writes at 1 to 17 MB/s. It is never more than a quarter of the memory limit, because the backlog counts
-    /// towards that limit.
     #[must_use]
     pub fn backlog_bytes(&self) -> u64 {
-        if let Some(bytes) = self.options.backlog_bytes {
-            return bytes;
-        }
-        let limit = self.options.max_memory.bytes(self.memory_total_bytes);
-        let wanted = (self.memory_bytes() / 32).clamp(
-            REPL_BACKLOG_DEFAULT_MIN_BYTES,
-            REPL_BACKLOG_DEFAULT_MAX_BYTES,
-        );
-        if limit > 0 {
-            wanted.min((limit / 4).max(REPL_BACKLOG_MIN_BYTES))
-        } else {
-            wanted
-        }
+        self.budget().backlog
     }
 }
 
@@ -476,7 +467,7 @@ mod tests {
             ("appendonly", Some("yes")),
             ("replicaof", None),
             ("min-replicas-max-lag", Some("2")),
-            ("repl-backlog-size", Some("268435456")),
+            ("repl-backlog-size", Some("160432128")),
             ("dual-channel-replication-enabled", Some("no")),
         ] {
             assert_eq!(line(&text, name), expected, "{name}");
@@ -521,28 +512,6 @@ mod tests {
             let mut settings = settings();
             settings.data_dir = bad.into();
             assert!(settings.render().is_err(), "{bad:?}");
-        }
-    }
-
-    #[test]
-    fn the_backlog_depends_on_memory_and_configuration() {
-        for (limit, total, chosen, expected) in [
-            (MemoryLimit::None, None, None, 64 << 20),
-            (MemoryLimit::None, Some(1 << 30), None, 64 << 20),
-            (MemoryLimit::None, Some(256 << 30), None, 1 << 30),
-            (MemoryLimit::Bytes(100 << 20), Some(8 << 30), None, 25 << 20),
-            (MemoryLimit::Bytes(4 << 30), None, None, 128 << 20),
-            (MemoryLimit::None, None, Some(5 << 20), 5 << 20),
-        ] {
-            let mut settings = settings();
-            settings.options.max_memory = limit;
-            settings.options.backlog_bytes = chosen;
-            settings.memory_total_bytes = total;
-            assert_eq!(
-                settings.backlog_bytes(),
-                expected,
-                "{limit:?} {total:?} {chosen:?}"
-            );
         }
     }
 

@@ -7,6 +7,7 @@
     reason = "tests and their helpers panic on unexpected results"
 )]
 
+mod accepted;
 mod clients;
 mod hanging;
 mod hostile;

@@ -122,9 +122,10 @@ impl PebbleWorkload {
             found.ok().flatten()?;
             String::from_utf8(text).ok()
         };
-        let (machine, group) =
-            Box::pin(async { tokio::join!(read(memory::MACHINE), read(memory::GROUP)) }).await;
-        self.memory_bytes = memory::least(machine.as_deref(), group.as_deref());
+        let [v2, v1] = memory::OF_CONTAINER;
+        let (machine, v2, v1) =
+            Box::pin(async { tokio::join!(read(memory::MACHINE), read(v2), read(v1)) }).await;
+        self.memory_bytes = memory::least(machine.as_deref(), v2.or(v1).as_deref());
         self
     }
 
@@ -177,19 +178,25 @@ impl PebbleWorkload {
                 PebbleError::Failed { what, reason }.into()
             };
         };
-        let lines = self.client.logs(service.name(), PEBBLE_LOG_LINES).await;
+        let log = self.log(service, since, PEBBLE_LOG_LINES).await;
+        // Pebble adds 128 to the number of a signal, as a shell does.
+        let status = match code {
+            129.. => ExitStatus::from_raw(code - 128),
+            _ => ExitStatus::from_raw(code << 8),
+        };
+        ended_at_once(service, status, log)
+    }
+
+    /// Returns the last lines that a service has logged since then, on one line.
+    pub(crate) async fn log(&self, service: Service, since: Timestamp, lines_max: u32) -> String {
+        let lines = self.client.logs(service.name(), lines_max).await;
         let said: Vec<String> = lines
             .unwrap_or_default()
             .into_iter()
             .filter(|line| line.time >= since)
             .map(|line| line.message)
             .collect();
-        // Pebble adds 128 to the number of a signal, as a shell does.
-        let status = match code {
-            129.. => ExitStatus::from_raw(code - 128),
-            _ => ExitStatus::from_raw(code << 8),
-        };
-        ended_at_once(service, status, logs::one_line(&said.join("\n")))
+        logs::one_line(&said.join("\n"))
     }
 
     /// Waits until a service has stopped. Returns whether that happened within `limit`.

@@ -154,9 +154,9 @@ fn apply_to(kernel: &Path, path: &Path, unit: &str) -> Result<(), WorkloadError>
                 let before = before_of(setting.name).unwrap_or(value);
                 settings.push((setting.name.to_owned(), before, setting.value));
             }
-            // In a container. The administrator of the machine has to change the setting.
+            // In a container. The status asks the administrator of the machine to change the setting.
             Err(error) => {
-                warn!(
+                tracing::debug!(
                     setting = setting.name,
                     value,
                     error = format!("{error:#}"),

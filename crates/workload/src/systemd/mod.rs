@@ -110,6 +110,14 @@ impl SystemdWorkload {
         journal_log::since_last(&self.names).await
     }
 
+    /// Returns what the server's service has logged since then, on one line.
+    pub(crate) async fn server_log(&self, since: jiff::Timestamp) -> String {
+        use crate::limits::{START_LOG_BYTES_MAX, START_LOG_LINES_MAX};
+        let unit = self.names.service(Service::Server);
+        let since_s = since.as_second().unsigned_abs();
+        systemctl::journal_end(&unit, since_s, START_LOG_LINES_MAX, START_LOG_BYTES_MAX).await
+    }
+
     /// Writes the unit file if it has changed, and enables the service at boot.
     async fn install(&self, service: Service, launch: &Launch) -> Result<(), WorkloadError> {
         // The link is only read at the next boot, so systemd need not reload.

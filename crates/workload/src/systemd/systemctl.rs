@@ -151,8 +151,13 @@ pub async fn state() -> Result<String, WorkloadError> {
 
 /// Returns the last lines of a unit in the journal since a time, joined to one line.
 pub async fn journal(unit: &str, since_s: u64) -> String {
+    journal_end(unit, since_s, JOURNAL_LINES, LOG_TAIL_BYTES).await
+}
+
+/// As [`journal`], with other bounds.
+pub async fn journal_end(unit: &str, since_s: u64, lines_max: u32, bytes_max: u64) -> String {
     let since = format!("--since=@{since_s}");
-    let lines = format!("--lines={JOURNAL_LINES}");
+    let lines = format!("--lines={lines_max}");
     let unit = format!("--unit={unit}");
     let arguments = [
         unit.as_str(),
@@ -163,7 +168,7 @@ pub async fn journal(unit: &str, since_s: u64) -> String {
         "--quiet",
     ];
     match journalctl(&arguments).await {
-        Ok(text) => one_line(&text, LOG_TAIL_BYTES),
+        Ok(text) => one_line(&text, bytes_max),
         Err(error) => format!("({error})"),
     }
 }
