@@ -518,6 +518,33 @@ mod tests {
     }
 
     #[test]
+    fn a_sentinel_that_cannot_reach_a_living_member_is_reported() {
+        for (of_sentinel, expected) in [
+            (true, "the Sentinel of valkey/0"),
+            (false, "the server of valkey/1"),
+        ] {
+            let mut cut = seen("me=0 0:P 1:R 2:R");
+            let Some(Seen::Known(sentinel)) = cut.sentinels.get_mut(&UnitName::new("valkey/2"))
+            else {
+                panic!("the Sentinel answers");
+            };
+            let monitor = sentinel.monitor.as_mut().unwrap();
+            let listed = if of_sentinel {
+                &mut monitor.others
+            } else {
+                &mut monitor.replicas
+            };
+            listed[0].down = true;
+            assert_eq!(
+                shown(&of_observation(&cut, &Plan::Done, None)),
+                format!(
+                    "maintenance: primary; degraded: Sentinel of valkey/2 cannot reach {expected}"
+                )
+            );
+        }
+    }
+
+    #[test]
     fn a_sentinel_that_no_client_can_reach_is_reported() {
         let mut full = seen("me=0 0:P 1:R 2:R");
         let unit = UnitName::new("valkey/1");

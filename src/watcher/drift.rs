@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tokio::time::sleep;
 
 use crate::{integrations::manual_changes::is_restoring, limits::WATCH_PERIOD};
-use valkey::{ServerClient, configuration::added_users};
+use valkey::configuration::added_users;
 use workload::{Backend as _, Workload};
 
 use super::{local_server::News, wake::Waker};
@@ -16,6 +16,7 @@ const LINK_DOWN_CHECKS: u32 = 3;
 /// Checks once per second, for as long as this future is polled.
 pub(super) async fn guard(workload: &Workload, mut news: News, waker: &Waker) {
     let (mut users, mut link_down, mut disk) = (None, 0_u32, (true, true));
+    let mut own_users = None;
     loop {
         sleep(WATCH_PERIOD).await;
         let Some(answer) = news.next_answer().await else {
@@ -41,9 +42,19 @@ pub(super) async fn guard(workload: &Workload, mut news: News, waker: &Waker) {
         if std::mem::replace(&mut disk, works) != works {
             waker.wake("the server can no longer write a file, or can again");
         }
+        let listed = answer.client.acl_list().await.ok();
+        let Some(listed) = listed.filter(|it| !is_restoring(it)) else {
+            continue;
+        };
         // Users are not replicated, so a failover would undo a change that no hook has copied yet.
-        let unsaved = unsaved_users(workload, &answer.client).await;
-        if unsaved.is_some() && unsaved != users {
+        let unsaved = unsaved_users(workload, &listed).await;
+        // Without its rights, Sentinel would notice nothing until it has to promote a replica.
+        let internal: String = listed
+            .lines()
+            .filter(|it| it.starts_with("user charmed-"))
+            .collect();
+        let before = own_users.replace(internal);
+        if unsaved.is_some() && unsaved != users || before.is_some() && before != own_users {
             waker.wake("the users have changed");
         }
         users = unsaved;
@@ -51,18 +62,13 @@ pub(super) async fn guard(workload: &Workload, mut news: News, waker: &Waker) {
 }
 
 /// Returns the users that people have added, if they differ from those in the ACL file.
-async fn unsaved_users(workload: &Workload, server: &ServerClient) -> Option<BTreeSet<String>> {
+async fn unsaved_users(workload: &Workload, running: &str) -> Option<BTreeSet<String>> {
     let added = |text: &str| -> BTreeSet<String> {
         added_users(text).into_iter().map(str::to_owned).collect()
     };
-    let running = server
-        .acl_list()
-        .await
-        .ok()
-        .filter(|it| !is_restoring(it))?;
     let file = workload
         .read(&workload.layout().server_users())
         .await
         .ok()??;
-    Some(added(&running)).filter(|running| *running != added(&String::from_utf8_lossy(&file)))
+    Some(added(running)).filter(|running| *running != added(&String::from_utf8_lossy(&file)))
 }

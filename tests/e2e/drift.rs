@@ -50,6 +50,31 @@ fn users_and_the_login_for_replication_are_kept_without_any_event() {
 
     rests(&model, &replica.name);
     let mut wire = model.server(replica.address).unwrap();
+    wire.call(&[
+        "ACL",
+        "SETUSER",
+        "charmed-sentinel-valkey",
+        "-slaveof",
+        "-replicaof",
+    ])
+    .unwrap();
+    model.wait_until("Sentinel may promote the replica again", A_UNIT, || {
+        let reply = wire
+            .call(&[
+                "ACL",
+                "DRYRUN",
+                "charmed-sentinel-valkey",
+                "SLAVEOF",
+                "NO",
+                "ONE",
+            ])
+            .unwrap();
+        (reply.text().as_deref() == Some("OK"))
+            .then_some(())
+            .ok_or(reply.to_string())
+    });
+
+    rests(&model, &replica.name);
     wire.call(&["CONFIG", "SET", "masterauth", "wrong"])
         .unwrap();
     wire.call(&["CLIENT", "KILL", "TYPE", "master"]).unwrap();

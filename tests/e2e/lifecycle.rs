@@ -352,3 +352,45 @@ fn the_newest_valkey_runs_and_switches_over_too() {
     let survivor = model.settled(2, A_UNIT * 2).primary;
     writers.expect_nothing_lost(&model, &survivor);
 }
+
+#[test]
+fn normal_operation_logs_no_warning_and_blocks_nothing() {
+    let model = Model::deployed(3);
+    crate::example::deploy_counter(&model);
+    crate::example::wait_for_store(&model, ":6379");
+    model.configure(&[("tls", "true"), ("io-threads", "2")]);
+    crate::example::wait_for_store(&model, ":6380");
+    model.wait_until("all servers have restarted", A_UNIT * 3, || {
+        model.units().iter().try_for_each(|unit| {
+            let asked = model
+                .server(unit.address)
+                .and_then(|mut it| it.call(&["CONFIG", "GET", "io-threads"]));
+            let threads = asked.map_err(|it| it.to_string())?.field("io-threads");
+            (threads.as_deref() == Some("2"))
+                .then_some(())
+                .ok_or(unit.name.clone())
+        })
+    });
+    model.juju(&["remove-relation", "counter", "valkey"]);
+    model.add_units(1);
+    model.settled(4, A_UNIT * 2);
+    model.remove_units(&[&testkit::hooks::leader(&model)]);
+    model.settled(3, A_UNIT * 2);
+    let rest: Vec<String> = model.units().into_iter().map(|unit| unit.name).collect();
+    model.remove_units(&rest.iter().map(String::as_str).collect::<Vec<_>>());
+    model.wait_until("all units are gone", A_UNIT * 2, || {
+        model.units().is_empty().then_some(()).ok_or(String::new())
+    });
+
+    let status = model.status();
+    assert_ne!(
+        status["applications"]["valkey"]["application-status"]["current"],
+        "blocked"
+    );
+    let log = model.juju(&["debug-log", "--replay", "--no-tail"]);
+    let is_trouble = |line: &&str| {
+        line.starts_with("unit-valkey-") && (line.contains(" WARNING ") || line.contains(" ERROR "))
+    };
+    assert!(log.contains("Step done"), "{log}");
+    assert_eq!(log.lines().filter(is_trouble).collect::<Vec<_>>(), [""; 0]);
+}

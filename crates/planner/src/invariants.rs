@@ -7,7 +7,7 @@ use super::{
     facts::Consensus,
     names::UnitName,
     numbers::{min_replicas_to_write, sentinel_quorum},
-    observation::{Observation, Role, Seen},
+    observation::{Known, Observation, Role, Seen},
     step::Step,
 };
 use crate::limits::FENCE_ENGAGED;
@@ -186,6 +186,26 @@ fn sentinel_violations(
     let Some(members) = members else {
         return;
     };
+    // A Sentinel that answers the charm may still lack the way, or the password, to a voter or to a replica.
+    let unreached = |listed: &[Known], answers: &dyn Fn(&UnitName) -> bool| {
+        let down = listed.iter().filter(|it| it.down);
+        down.filter_map(|it| seen.unit_at(&it.host))
+            .find(|it| members.contains(it) && answers(it))
+            .cloned()
+    };
+    let is_ready = |other: &UnitName| {
+        seen.server(other)
+            .is_some_and(|it| matches!(it.role, Role::Replica { link_up: true, .. }))
+    };
+    if let Some(other) = unreached(&monitor.others, &|it| seen.sentinel(it).is_some()) {
+        found.push(format!(
+            "Sentinel of {unit} cannot reach the Sentinel of {other}"
+        ));
+    } else if let Some(other) = unreached(&monitor.replicas, &is_ready) {
+        found.push(format!(
+            "Sentinel of {unit} cannot reach the server of {other}"
+        ));
+    }
     let quorum = sentinel_quorum(members.len());
     if monitor.quorum != quorum {
         found.push(format!(
