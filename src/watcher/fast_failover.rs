@@ -276,7 +276,9 @@ impl<'a> Election<'a> {
 
     /// Wins the votes of `epoch`, promotes the local server, and tells the Sentinels and then the replicas.
     ///
-    /// The server accepts no write before replicas follow it, so a failure at any step loses nothing.
+    /// The server accepts no write before replicas follow it, so a failure at any step loses nothing. That includes
+    /// Sentinels that ignore the hello message. They are not asked for a failover, as after a switchover: it would end
+    /// only after a primary that returns has released its write fence.
     async fn win_and_promote(&self, epoch: u64) -> anyhow::Result<()> {
         let candidate = random_id()?;
         let votes = self.count(async |client, _| {

@@ -1,10 +1,12 @@
-//! Sentinels with corrupted state: forged messages on their channel, and clocks that were set back.
+//! Sentinels with corrupted state: forged messages on their channel, and clocks that were set back. Also Sentinels that
+//! refuse the charm's messages.
 
 use std::{
     collections::BTreeSet,
     fs,
     io::{Read as _, Write as _},
     net::{IpAddr, SocketAddr, TcpListener},
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     process::{Child, Command, Stdio},
     sync::{
@@ -18,6 +20,7 @@ use std::{
 use tempfile::TempDir;
 use testkit::{
     altered::AlteredServer,
+    drills::IN_FLIGHT,
     logins,
     model::{A_UNIT, Model, SENTINEL_PORT, SERVER_PORT, Unit},
     valkey_cluster::version_of,
@@ -297,4 +300,52 @@ fn a_primary_is_replaced_after_all_clocks_were_set_back() {
         }
     });
     model.settled(3, A_UNIT * 2);
+}
+
+#[test]
+fn units_join_switch_over_and_fail_over_with_sentinels_that_take_no_hello_from_the_charm() {
+    // These Sentinels hear each other only through the servers.
+    let place = TempDir::new().unwrap();
+    let program = place.path().join("valkey-server");
+    let text = r#"#!/bin/sh
+case "$*" in *--sentinel*) set -- "$@" --rename-command publish unheard ;; esac
+exec valkey-server "$@"
+"#;
+    fs::write(&program, text).unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    let model = Model::with_server(Some(program)).detecting().with_units(3);
+    let first = model.settled(3, A_UNIT);
+    let mut sentinel = model.sentinel(first.primary.address).unwrap();
+    let refused = sentinel
+        .call(&["PUBLISH", "__sentinel__:hello", ""])
+        .unwrap();
+    assert!(refused.refusal().is_some_and(|it| it.contains("unknown")));
+
+    let writers = Writers::start_usual(&model);
+    let target = &first.replicas[0].name;
+    model.switch_over(Some(target));
+    let lost = model.settled(3, A_UNIT).primary;
+    assert_eq!(&lost.name, target);
+    writers.expect_nothing_lost(&model, &lost);
+
+    // A watcher promotes its server, which accepts no writes until Sentinel has failed over itself.
+    let writers = Writers::start_usual(&model);
+    model.handle(&["kill", &lost.name]);
+    model.wait_until("Sentinel has failed over", A_UNIT * 2, || {
+        let mut sentinel = model.sentinel(first.primary.address).unwrap();
+        let known = sentinel.call(&["SENTINEL", "MASTER", "primary"]).unwrap();
+        let named = known.field("ip").unwrap();
+        let has_changed = named != lost.address.to_string();
+        has_changed.then_some(()).ok_or(named)
+    });
+    writers.flowing(&model);
+    let has_tried = [&first.primary, &first.replicas[1]].iter().any(|unit| {
+        let log = model.server_log(&unit.name).with_file_name("watch.log");
+        let log = fs::read_to_string(log).unwrap();
+        log.contains("only 0 of 2 Sentinels confirm the promotion")
+    });
+    assert!(has_tried);
+    model.handle(&["reboot", &lost.name]);
+    let primary = model.settled(3, A_UNIT * 2).primary;
+    writers.expect_lost_at_most(IN_FLIGHT, &model, &primary);
 }

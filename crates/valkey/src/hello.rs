@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::connection::{Login, subscriber};
 use crate::limits::{COMMAND_TIMEOUT, HELLO_QUIET, HELLO_QUIET_LIMIT, MONITOR_NAME};
-use crate::{Endpoint, InternalUser, Password, ValkeyError};
+use crate::{Endpoint, InternalUser, Password, SentinelClient, ValkeyError};
 
 /// Channel of the hello messages.
 pub const HELLO_CHANNEL: &str = "__sentinel__:hello";
@@ -139,6 +139,18 @@ pub async fn current_epochs(
 }
 
 impl Hello {
+    /// Delivers the message to a Sentinel, which may refuse it or drop it without a word. Only what the Sentinel reports
+    /// afterwards tells whether it has taken it.
+    pub(crate) async fn offer(&self, to: &SentinelClient) -> Result<(), ValkeyError> {
+        match to.publish_hello(self).await {
+            Err(err @ (ValkeyError::Refused { .. } | ValkeyError::NoPermission { .. })) => {
+                tracing::debug!(error = %err, "Sentinel refuses a hello message");
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
     /// Returns the message for a Sentinel that connects to the others with TLS, or without.
     pub(crate) fn for_peer(&self, tls: bool) -> Self {
         Self {

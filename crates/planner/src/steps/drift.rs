@@ -17,7 +17,8 @@ use crate::{
 /// Plans the drift correction of this unit.
 pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
     let mut steps = Vec::new();
-    if server.priority == 0 {
+    // An interrupted switchover can leave a priority behind with which Sentinel would pass over the fullest replica.
+    if !(1..=100).contains(&server.priority) {
         steps.push(Step::SetPromotable(true));
     }
     // A restart applies all settings. A running server may refuse one of them because of how it was started, for
@@ -199,4 +200,22 @@ fn stale_entries(seen: &Observation) -> Option<BTreeSet<&str>> {
         .map(|known| known.host.as_str())
         .collect();
     (!answers && !stale.is_empty()).then_some(stale)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::seen;
+
+    #[test]
+    fn a_priority_that_a_switchover_left_behind_is_restored() {
+        let seen = seen("me=1 0:P 1:R 2:R");
+        let mut server = seen.server(&seen.me).unwrap().clone();
+        for (priority, expected) in [(100, false), (101, true), (0, true)] {
+            server.priority = priority;
+            let plan = plan(&seen, &server);
+            let restores = plan.steps().contains(&Step::SetPromotable(true));
+            assert_eq!(restores, expected, "{priority}");
+        }
+    }
 }

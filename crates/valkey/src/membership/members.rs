@@ -112,6 +112,8 @@ impl Member {
     }
 
     /// Introduces the given Sentinels to this one without changing its view of the primary.
+    ///
+    /// If it ignores that, it finds those that run by their own hello messages, within seconds.
     pub(super) async fn introduce(
         &self,
         view: &PrimaryView,
@@ -128,10 +130,8 @@ impl Member {
                 primary: view.address.clone(),
                 config_epoch: view.config_epoch,
             };
-            self.client
-                .publish_hello(&hello)
-                .await
-                .map_err(valkey(self.endpoint()))?;
+            let offered = hello.offer(&self.client).await;
+            offered.map_err(valkey(self.endpoint()))?;
         }
         Ok(())
     }

@@ -5,7 +5,8 @@
 //! 1. Check the servers and Sentinels, and slow writes down if the target is far behind.
 //! 2. Win the votes of a majority of the Sentinels, so that none of them starts a failover at the same time.
 //! 3. Pause writes until the target is in sync and no disk is busy, and run `FAILOVER` on the primary.
-//! 4. Publish the new primary to every Sentinel, with the epoch that was won.
+//! 4. Publish the new primary to every Sentinel, with the epoch that was won. If they ignore that, they adopt it by
+//!    a failover of their own.
 //! 5. Reconfigure the other replicas to follow the new primary.
 //! 6. Verify the result.
 //!
@@ -13,6 +14,7 @@
 //! the caller fails then, [`complete_hello`] finishes its work.
 
 mod acknowledgement;
+mod adoption;
 mod brake;
 mod checks;
 mod promotion;
@@ -21,7 +23,7 @@ mod sentinels;
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use tokio::time::Instant;
 
 pub use record::{
@@ -83,10 +85,18 @@ pub async fn switch_over(
             resume_clients(&from).await;
         }
     };
-    let (not_following, ()) = tokio::join!(
-        announce(plan, &sentinels, &others, &mut tally, &mut phases),
+    let (announced, ()) = tokio::join!(
+        announce(
+            plan,
+            &sentinels,
+            &others,
+            &mut tally,
+            &mut phases,
+            credentials
+        ),
         resume,
     );
+    let (to, others) = announced.reconnect(plan, to, others, credentials).await?;
 
     let verifying = Instant::now();
     let verified = verify(plan, &from, &to, &promoted).await;
@@ -104,7 +114,7 @@ pub async fn switch_over(
             old_offset: Some(old_offset),
             new_offset,
             tally,
-            not_following,
+            not_following: announced.not_following,
             clients_closed,
             phases,
         },
@@ -149,7 +159,16 @@ pub async fn promote_best(
     let mut tally = win_votes(plan, &sentinels, &mut phases).await?;
     phases.pause_ms = ms(promote_orphan(&to).await?);
 
-    let not_following = announce(plan, &sentinels, &others, &mut tally, &mut phases).await;
+    let announced = announce(
+        plan,
+        &sentinels,
+        &others,
+        &mut tally,
+        &mut phases,
+        credentials,
+    )
+    .await;
+    let (to, others) = announced.reconnect(plan, to, others, credentials).await?;
     let verifying = Instant::now();
     let clients_closed = clean_up(plan, None, &to, &others).await;
     let info = to
@@ -171,7 +190,7 @@ pub async fn promote_best(
             old_offset: None,
             new_offset: history_start(&info),
             tally,
-            not_following,
+            not_following: announced.not_following,
             clients_closed,
             phases,
         },
@@ -230,7 +249,7 @@ pub async fn complete_hello(
     } else {
         gathered.win_votes(allow_minority, &[primary]).await?
     };
-    gathered.notify(primary, &mut tally).await;
+    gathered.notify(primary, &mut tally, credentials).await;
     if tally.notified.len() >= tally.needed || (allow_minority && !tally.notified.is_empty()) {
         return Ok(tally);
     }
@@ -309,21 +328,55 @@ async fn win_votes(
     Ok(tally)
 }
 
-/// Tells the Sentinels and the other replicas about the new primary. Returns the replicas that do not follow it.
+/// How the news of the new primary was taken.
+struct Announced {
+    /// The replicas that do not follow it.
+    not_following: Vec<Endpoint>,
+    /// Whether Sentinel has closed the connections to the new primary and to the other replicas.
+    disconnected: bool,
+}
+
+impl Announced {
+    /// Returns working connections to the new primary and to the other replicas.
+    async fn reconnect(
+        &self,
+        plan: &SwitchoverPlan,
+        to: ServerClient,
+        others: Vec<Option<ServerClient>>,
+        credentials: &Credentials,
+    ) -> Result<(ServerClient, Vec<Option<ServerClient>>), SwitchoverError> {
+        if !self.disconnected {
+            return Ok((to, others));
+        }
+        let (to, others) = Box::pin(join(
+            connect(&plan.to, credentials),
+            connect_all(&plan.others, credentials),
+        ))
+        .await;
+        let to = to.map_err(|err| incomplete(plan, &err.to_string()))?;
+        Ok((to, others))
+    }
+}
+
+/// Tells the Sentinels and the other replicas about the new primary.
 async fn announce(
     plan: &SwitchoverPlan,
     sentinels: &Sentinels,
     others: &[Option<ServerClient>],
     tally: &mut Tally,
     phases: &mut Phases,
-) -> Vec<Endpoint> {
+    credentials: &Credentials,
+) -> Announced {
     let notifying = Instant::now();
-    let ((), not_following) = tokio::join!(
-        sentinels.notify(&plan.to, tally),
+    let (disconnected, not_following) = tokio::join!(
+        sentinels.notify(&plan.to, tally, credentials),
         redirect_replicas(&plan.to, &plan.others, others),
     );
     phases.notify_ms = ms(notifying.elapsed());
-    not_following
+    Announced {
+        not_following,
+        disconnected,
+    }
 }
 
 /// Makes replicas follow the new primary. Returns those that could not be reconfigured.

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 
+use super::adoption::adopt;
 use super::{SwitchoverError, Tally};
 use crate::credentials::hexadecimal;
 use crate::hello::Hello;
@@ -178,19 +179,40 @@ impl Sentinels {
     }
 
     /// Notifies all Sentinels that `primary` won `tally.epoch`, and checks which of them name it now.
-    pub(super) async fn notify(&self, primary: &Endpoint, tally: &mut Tally) {
+    ///
+    /// Returns whether that took a failover of Sentinel, which closes the caller's connections to the servers.
+    pub(super) async fn notify(
+        &self,
+        primary: &Endpoint,
+        tally: &mut Tally,
+        credentials: &Credentials,
+    ) -> bool {
         let epoch = tally.epoch;
-        let notified = join_all(
-            self.members
-                .iter()
-                .map(|member| member.notify(primary, epoch)),
-        )
-        .await;
-        for (member, notified) in self.members.iter().zip(notified) {
+        let notified = self.members.iter();
+        let mut reactions = join_all(notified.map(|member| member.notify(primary, epoch))).await;
+        // One Sentinel that takes the message tells the others.
+        let is_ignored =
+            reactions.contains(&Ok(Reaction::Ignored)) && !reactions.contains(&Ok(Reaction::Took));
+        if is_ignored {
+            tracing::warn!(%primary, "The Sentinels ignore hello messages of the charm; asking them for a failover");
+            let clients: Vec<_> = self.members.iter().map(|member| &member.client).collect();
+            let adopted = Box::pin(adopt(primary, &clients, credentials)).await;
+            tally.epoch = adopted.unwrap_or(epoch);
+            reactions = join_all(clients.iter().map(async |client| {
+                let knows = client.primary_address().await?.as_ref() == Some(primary);
+                Ok(if knows {
+                    Reaction::Knew
+                } else {
+                    Reaction::Pending
+                })
+            }))
+            .await;
+        }
+        for (member, reaction) in self.members.iter().zip(reactions) {
             let endpoint = member.client.endpoint().clone();
-            match notified {
-                Ok(true) => tally.notified.push(endpoint),
-                Ok(false) => tally.pending.push(endpoint),
+            match reaction {
+                Ok(Reaction::Took | Reaction::Knew) => tally.notified.push(endpoint),
+                Ok(Reaction::Ignored | Reaction::Pending) => tally.pending.push(endpoint),
                 Err(err) => {
                     tracing::warn!(sentinel = %endpoint, error = %err, "Cannot notify Sentinel of the new primary");
                     tally.pending.push(endpoint);
@@ -198,6 +220,7 @@ impl Sentinels {
             }
         }
         tally.pending.extend(self.unreachable.iter().cloned());
+        is_ignored
     }
 }
 
@@ -251,12 +274,26 @@ async fn request_votes(
     }
 }
 
+/// What a Sentinel made of the news of a primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reaction {
+    /// It names the primary since the hello message.
+    Took,
+    /// It names the primary without one.
+    Knew,
+    /// It has refused or dropped the hello message.
+    Ignored,
+    /// It names another primary for a reason of its own, such as a later election.
+    Pending,
+}
+
 impl Voter {
-    /// Notifies this Sentinel. Returns whether it names `primary` afterwards.
-    async fn notify(&self, primary: &Endpoint, epoch: u64) -> Result<bool, ValkeyError> {
+    /// Notifies this Sentinel.
+    async fn notify(&self, primary: &Endpoint, epoch: u64) -> Result<Reaction, ValkeyError> {
         let knows = self.view.as_ref().is_some_and(|it| it.address == *primary);
         // A Sentinel accepts hello messages only from Sentinels that it knows.
-        if !knows && let Some(peer) = self.peers.first() {
+        let sender = self.peers.first().filter(|_| !knows);
+        if let Some(peer) = sender {
             let hello = Hello {
                 sentinel: peer.address.clone(),
                 sentinel_id: peer.id.clone(),
@@ -264,9 +301,23 @@ impl Voter {
                 primary: primary.clone(),
                 config_epoch: epoch,
             };
-            self.client.publish_hello(&hello).await?;
+            hello.offer(&self.client).await?;
         }
-        Ok(self.client.primary_address().await?.as_ref() == Some(primary))
+        let names_it = self.client.primary_address().await?.as_ref() == Some(primary);
+        Ok(match (names_it, sender) {
+            (true, Some(_)) => Reaction::Took,
+            (true, None) => Reaction::Knew,
+            (false, Some(_)) if self.is_before(epoch).await? => Reaction::Ignored,
+            (false, _) => Reaction::Pending,
+        })
+    }
+
+    /// Returns whether this Sentinel still has the configuration from the start, which is older than `epoch`.
+    async fn is_before(&self, epoch: u64) -> Result<bool, ValkeyError> {
+        let now = self.client.primary().await?;
+        Ok(now.zip(self.view.as_ref()).is_some_and(|(now, before)| {
+            now.config_epoch < epoch && now.config_epoch == before.config_epoch
+        }))
     }
 }
 

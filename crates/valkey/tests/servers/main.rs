@@ -11,6 +11,7 @@ mod accepted;
 mod clients;
 mod hanging;
 mod hostile;
+mod ignored_hellos;
 mod membership;
 mod names;
 mod replay;
