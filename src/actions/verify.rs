@@ -11,7 +11,11 @@ use planner::{
     observation::{Storage, Users},
     peer_data::UnitState,
 };
-use valkey::{Version, configuration::max_lag_seconds, flaws::Warning};
+use valkey::{
+    Version,
+    configuration::max_lag_seconds,
+    flaws::{LIST_DATE, Warning, is_newer_than_list},
+};
 
 use super::{answer::Answer, fault_tolerance::FaultTolerance, probe::Probes, table};
 use crate::integrations::kubernetes_services;
@@ -330,7 +334,8 @@ fn membership(seen: &Observation, found: &mut Findings) {
     }
 }
 
-/// Describes the known vulnerabilities of all units' servers, one text for each version.
+/// Describes the known vulnerabilities of all units' servers, one text for each version that has some, or of which
+/// the charm cannot know them.
 ///
 /// `changes` is the changelog of the local package. All units of an application have the same distribution, so it also
 /// tells what was fixed in the packages of the others.
@@ -346,8 +351,14 @@ pub fn vulnerabilities(seen: &Observation, changes: &str) -> Vec<String> {
         }
     }
     let describe = |(version, units): (Version, Vec<&str>)| {
-        let warning = Warning::of(version, changes)?;
-        Some(format!("{}: {warning}", units.join(", ")))
+        let text = match Warning::of(version, changes) {
+            Some(warning) => warning.to_string(),
+            None if is_newer_than_list(version) => format!(
+                "Valkey {version} is newer than the charm's list of vulnerabilities, which ends on {LIST_DATE}: read Valkey's security advisories"
+            ),
+            None => return None,
+        };
+        Some(format!("{}: {text}", units.join(", ")))
     };
     units.into_iter().filter_map(describe).collect()
 }
@@ -389,6 +400,7 @@ pub fn answer(verification: &Verification) -> anyhow::Result<Answer> {
                 .map_or_else(|| "none".to_owned(), ToString::to_string),
         ),
         ("Fault tolerance", fault_tolerance.text()),
+        ("Vulnerabilities", format!("known up to {LIST_DATE}")),
     ]));
     let answer = Answer::new(text, verification)?;
     let Some(worst) = findings

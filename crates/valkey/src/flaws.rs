@@ -1,7 +1,7 @@
 //! Known vulnerabilities of Valkey that let an authenticated client execute code on the server.
 //!
-//! Vulnerabilities of cluster mode, RDMA and TLS are not listed, because the charm uses none of them. The list is as
-//! of December 2026.
+//! Vulnerabilities of cluster mode and RDMA are not listed, because the charm uses neither. The list ends on
+//! [`LIST_DATE`], and says nothing about what became known later.
 //!
 //! Source: Valkey's advisories and release notes.
 
@@ -14,12 +14,32 @@ use crate::Version;
 pub struct Vulnerability {
     /// CVE number.
     pub id: &'static str,
-    /// The first fixed release of each release line, oldest line first. Later lines were never affected.
+    /// The first fixed release of each release line, oldest line first. Later lines began with the fix.
     fixed: &'static [Version],
 }
 
+/// The day of the newest releases whose advisories are in the list. Whoever reads the list is told this date.
+pub const LIST_DATE: &str = "2026-07-21";
+
+/// The newest release of each release line on [`LIST_DATE`], oldest line first.
+const NEWEST: &[Version] = &[
+    Version::new(7, 2, 14),
+    Version::new(8, 0, 10),
+    Version::new(8, 1, 9),
+    Version::new(9, 0, 5),
+    Version::new(9, 1, 1),
+];
+
+/// Returns whether a version came after [`LIST_DATE`], so that the list cannot tell whether it has vulnerabilities.
+#[must_use]
+pub fn is_newer_than_list(version: Version) -> bool {
+    let line = |of: Version| (of.major, of.minor);
+    let newest = NEWEST.iter().find(|newest| line(**newest) >= line(version));
+    newest.is_none_or(|newest| version > *newest)
+}
+
 /// All listed vulnerabilities, oldest first.
-const KNOWN: [Vulnerability; 3] = [
+const KNOWN: [Vulnerability; 4] = [
     // Code execution by Lua scripts.
     Vulnerability {
         id: "CVE-2025-49844",
@@ -37,6 +57,17 @@ const KNOWN: [Vulnerability; 3] = [
             Version::new(8, 0, 9),
             Version::new(8, 1, 7),
             Version::new(9, 0, 4),
+        ],
+    },
+    // Code execution by `CLIENT KILL` on connections with TLS, which an option switches on at any time.
+    Vulnerability {
+        id: "CVE-2026-56684",
+        fixed: &[
+            Version::new(7, 2, 14),
+            Version::new(8, 0, 10),
+            Version::new(8, 1, 9),
+            Version::new(9, 0, 5),
+            Version::new(9, 1, 1),
         ],
     },
     // Code execution by `RESTORE`.
@@ -76,7 +107,7 @@ pub struct Warning {
 }
 
 impl Warning {
-    /// Returns the known vulnerabilities of a version, or `None` if there are none.
+    /// Returns the known vulnerabilities of a version, or `None` if the list has none.
     ///
     /// `changes` is the changelog of the distribution's package. It names vulnerabilities that the distribution fixed
     /// without changing the version.
@@ -111,7 +142,8 @@ impl Warning {
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ids = self.ids.join(", ");
-        write!(f, "{} or to a patched package ({ids})", self.short())
+        let short = self.short();
+        write!(f, "{short} or later, or to a patched package ({ids})")
     }
 }
 
@@ -145,12 +177,26 @@ mod tests {
             ("9.0.5", None),
             ("9.1.0", Some(Version::new(9, 1, 1))),
             ("9.1.1", None),
-            ("9.2.0", None),
-            ("10.0.0", None),
         ] {
             let found = Warning::of(version.parse().unwrap(), "").map(|it| it.fixed_release);
             assert_eq!(found, expected, "{version}");
         }
+    }
+
+    #[test]
+    fn the_list_knows_no_version_after_its_date() {
+        for (versions, expected) in [
+            ("7.0.15 7.2.14 8.0.1 8.0.10 9.1.0 9.1.1", false),
+            ("7.2.15 8.0.11 8.1.10 9.1.2 9.2.0 10.0.0", true),
+        ] {
+            for version in versions.split(' ') {
+                let found = is_newer_than_list(version.parse().unwrap());
+                assert_eq!(found, expected, "{version}");
+            }
+        }
+        // Whoever adds a vulnerability has to move the end of the list, too.
+        let mut fixed = KNOWN.iter().flat_map(|it| it.fixed);
+        assert_eq!(fixed.find(|it| is_newer_than_list(**it)), None);
     }
 
     #[test]
@@ -159,16 +205,18 @@ mod tests {
             (
                 "9.0.3",
                 "",
-                Some("update it to 9.0.5 or to a patched package (CVE-2026-23479, CVE-2026-63639)"),
+                Some(
+                    "update it to 9.0.5 or later, or to a patched package (CVE-2026-23479, CVE-2026-56684, CVE-2026-63639)",
+                ),
             ),
             (
                 "8.0.1",
-                "  * CVE-2025-49844: Lua\n  * fix CVE-2026-63639 (Closes: #1)\n  * CVE-2026-234790",
-                Some("update it to 8.0.9 or to a patched package (CVE-2026-23479)"),
+                "  * CVE-2025-49844: Lua\n  * fix CVE-2026-63639 (Closes: #1)\n  * CVE-2026-234790, CVE-2026-56684",
+                Some("update it to 8.0.9 or later, or to a patched package (CVE-2026-23479)"),
             ),
             (
                 "8.0.1",
-                "CVE-2025-49844, CVE-2026-23479; CVE-2026-63639",
+                "CVE-2025-49844, CVE-2026-23479; CVE-2026-63639 CVE-2026-56684",
                 None,
             ),
         ] {

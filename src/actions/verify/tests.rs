@@ -182,6 +182,7 @@ fn the_action_fails_with_the_worst_finding() {
 
 Primary          valkey/0
 Fault tolerance  1 more failure
+Vulnerabilities  known up to 2026-07-21
 "
             .to_owned(),
             None
@@ -194,13 +195,15 @@ fn known_vulnerabilities_of_all_units_are_reported() {
     // Unit 2 has version 9.1.2, the others have 8.0.1.
     let seen = seen("me=0 0:P 1:R 2:Rn 3:X");
     let found = vulnerabilities(&seen, "");
-    let [text] = found.as_slice() else {
+    let [text, unknown] = found.as_slice() else {
         panic!("{found:?}");
     };
     let expected = "valkey/0, valkey/1: Valkey 8.0.1 has known vulnerabilities: update it to ";
     assert!(text.starts_with(expected), "{text}");
-    let fixed = "CVE-2025-49844, CVE-2026-23479, CVE-2026-63639";
-    assert_eq!(vulnerabilities(&seen, fixed), Vec::<String>::new());
+    let newer = "valkey/2: Valkey 9.1.2 is newer than the charm's list of vulnerabilities, which ends on 2026-";
+    assert!(unknown.starts_with(newer), "{unknown}");
+    let fixed = "CVE-2025-49844, CVE-2026-23479, CVE-2026-56684, CVE-2026-63639";
+    assert_eq!(vulnerabilities(&seen, fixed), [unknown.as_str()]);
 
     let healthy = assess(
         &planner::fixture::seen("me=0 0:P 1:R 2:R"),
