@@ -105,6 +105,13 @@ options:
       More names and addresses by which clients reach the servers with TLS, separated by commas, for example
       that of a load balancer. `{unit}` stands for the number of the unit: `valkey-{unit}.example.com`. A
       change renews the certificates without a restart.
+  certificate-extra-sans-only:
+    type: boolean
+    default: false
+    description: |
+      Whether the units ask a related application for certificates with only the names and addresses in
+      `certificate-extra-sans`, without their own. Vault and Let's Encrypt refuse names outside of your
+      domains. Clients then have to connect to these names. Applied without a restart.
   tls-client-private-key:
     type: secret
     description: |

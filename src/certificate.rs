@@ -13,6 +13,7 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm,
     SigningKey, SubjectPublicKeyInfo,
 };
+use rsa::pkcs8::EncodePrivateKey as _;
 use tokio_rustls::rustls::{
     SignatureScheme,
     crypto::ring::sign::any_supported_type,
@@ -25,6 +26,9 @@ use crate::limits::{AUTHORITY_DAYS, CERTIFICATE_DAYS, CERTIFICATE_RENEWAL_DAYS};
 
 /// Seconds of a day.
 const DAY: i64 = 24 * 60 * 60;
+
+/// How the charm writes PEM.
+const NOTATION: EncodeConfig = EncodeConfig::new().set_line_ending(LineEnding::LF);
 
 /// The charm's own certificate authority.
 #[derive(Clone)]
@@ -119,32 +123,56 @@ fn new_key() -> anyhow::Result<KeyPair> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot create a key")
 }
 
-/// Creates a request for a certificate that another authority issues. Returns the key and the request in PEM format.
-///
-/// `key` is the one to use, also in PEM format. Without it, the request gets a new one.
+/// The kinds of keys that the charm creates for certificates from another authority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum KeyKind {
+    /// RSA with 2048 bits. Issuers accept it unless they are told otherwise, and some refuse all else without a word.
+    Rsa,
+    /// The curve P-256.
+    P256,
+}
+
+impl KeyKind {
+    /// Creates a key in PEM format.
+    ///
+    /// # Errors
+    ///
+    /// When the system has no random numbers.
+    pub fn create(self) -> anyhow::Result<String> {
+        match self {
+            Self::P256 => Ok(new_key()?.serialize_pem()),
+            Self::Rsa => {
+                let key = rsa::PrivateKey::new(&mut getrandom::SysRng, 2048);
+                let key = key.context("cannot create a key")?.to_pkcs8_der()?;
+                let block = pem::Pem::new("PRIVATE KEY", key.as_bytes());
+                Ok(pem::encode_config(&block, NOTATION))
+            }
+        }
+    }
+}
+
+/// Creates a request for a certificate that another authority issues. Key and request are in PEM format.
 ///
 /// # Errors
 ///
-/// When the system has no random numbers, the key is damaged, or a host cannot stand in a certificate.
+/// When the key is damaged, or a host cannot stand in a certificate.
 pub fn request(
-    name: &str,
+    common_name: Option<&str>,
     hosts: &BTreeSet<String>,
-    key: Option<String>,
+    key: &str,
     now: Timestamp,
-) -> anyhow::Result<(String, String)> {
-    let key = match key {
-        Some(key) => key,
-        None => new_key()?.serialize_pem(),
-    };
+) -> anyhow::Result<String> {
     let hosts: Vec<String> = hosts.iter().cloned().collect();
     let mut wanted = CertificateParams::new(hosts)?;
     wanted.distinguished_name = DistinguishedName::new();
-    wanted.distinguished_name.push(DnType::CommonName, name);
+    if let Some(name) = common_name {
+        wanted.distinguished_name.push(DnType::CommonName, name);
+    }
     // With the same key and names, the next request would be the same, and issuers answer none twice.
     let unique = DnType::CustomDnType(UNIQUE_IDENTIFIER.to_vec());
     wanted.distinguished_name.push(unique, now.to_string());
-    let request = wanted.serialize_request(&ChosenKey::read(&key)?)?;
-    Ok((key, request.pem()?))
+    Ok(wanted.serialize_request(&ChosenKey::read(key)?)?.pem()?)
 }
 
 /// The attribute `x500UniqueIdentifier` of a name.
@@ -159,7 +187,7 @@ pub fn private_key_in(text: &str) -> Option<String> {
     let key = blocks
         .iter()
         .find(|block| block.tag().ends_with("PRIVATE KEY"))?;
-    let key = pem::encode_config(key, EncodeConfig::new().set_line_ending(LineEnding::LF));
+    let key = pem::encode_config(key, NOTATION);
     ChosenKey::read(&key).is_ok().then_some(key)
 }
 
@@ -167,13 +195,31 @@ pub fn private_key_in(text: &str) -> Option<String> {
 #[must_use]
 pub fn certificates_in(text: &str) -> Vec<String> {
     let blocks = pem::parse_many(text).unwrap_or_default();
-    let notation = EncodeConfig::new().set_line_ending(LineEnding::LF);
+
     blocks
         .into_iter()
         .map(|block| pem::Pem::new("CERTIFICATE", block.into_contents()))
-        .map(|block| pem::encode_config(&block, notation))
+        .map(|block| pem::encode_config(&block, NOTATION))
         .filter(|text| Link::read(text).is_some())
         .collect()
+}
+
+/// Returns the certificate of an authority in the form in which OpenSSL trusts it, followed by the usual one.
+///
+/// OpenSSL follows a chain up to a certificate that has signed itself, unless one on the way is marked as trusted. Vault
+/// and ACME name an intermediate authority, and need not send the one above it.
+#[must_use]
+pub fn as_anchor(authority: &str) -> String {
+    /// OpenSSL's `X509_CERT_AUX` in DER, with the purposes `serverAuth` and `clientAuth`.
+    const TRUST: &[u8] =
+        b"\x30\x16\x30\x14\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x01\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x02";
+    let is_intermediate = Link::read(authority).is_some_and(|it| it.issuer != it.subject);
+    let block = pem::parse(authority).ok().filter(|_| is_intermediate);
+    let marked = block.map(|block| {
+        let marked = pem::Pem::new("TRUSTED CERTIFICATE", [block.contents(), TRUST].concat());
+        pem::encode_config(&marked, NOTATION)
+    });
+    marked.unwrap_or_default() + authority
 }
 
 /// A key that may come from a person, in any of the common formats.
@@ -305,7 +351,7 @@ pub struct Certificate {
     /// Addresses and DNS names of the server.
     pub hosts: BTreeSet<String>,
     /// Start of the validity in seconds since 1970.
-    begins: i64,
+    pub begins: i64,
     /// End of the validity in seconds since 1970.
     pub ends: i64,
 }
@@ -334,9 +380,15 @@ impl Certificate {
     /// Returns whether a server needs a new certificate: a third of the validity is left, but at most some weeks.
     #[must_use]
     pub fn is_due(&self, now: Timestamp) -> bool {
+        self.due_at() <= now.as_second()
+    }
+
+    /// Returns from when the certificate [is due](Self::is_due), in seconds since 1970.
+    #[must_use]
+    pub fn due_at(&self) -> i64 {
         let third = self.ends.saturating_sub(self.begins) / 3;
-        let left = self.ends.saturating_sub(now.as_second());
-        left < third.min(CERTIFICATE_RENEWAL_DAYS * DAY)
+        let ahead = third.min(CERTIFICATE_RENEWAL_DAYS * DAY);
+        self.ends.saturating_sub(ahead)
     }
 
     /// Returns whether clients refuse the certificate because of its age.
@@ -349,8 +401,13 @@ impl Certificate {
     /// have a copy that a person has to replace.
     #[must_use]
     pub fn is_authority_due(&self, now: Timestamp) -> bool {
-        let half = self.ends.saturating_sub(self.begins) / 2;
-        self.ends.saturating_sub(now.as_second()) < half
+        self.authority_due_at() <= now.as_second()
+    }
+
+    /// Returns from when an authority [is due](Self::is_authority_due), in seconds since 1970.
+    #[must_use]
+    pub const fn authority_due_at(&self) -> i64 {
+        self.begins.midpoint(self.ends)
     }
 }
 
@@ -422,13 +479,13 @@ mod tests {
             BASE64_STANDARD.encode(common.serialize_pem()),
             parameters + &older,
             other.serialize_pem(),
+            KeyKind::Rsa.create().unwrap(),
         ] {
             let key = private_key_in(&text).unwrap();
             let hosts = BTreeSet::from(["a.example.com".to_owned()]);
-            let ask = |day| request("valkey/0", &hosts, Some(key.clone()), at(day)).unwrap();
-            let (used, first) = ask(0);
-            assert_eq!(used, key);
-            assert_ne!(first, ask(1).1, "the next request is another one");
+            let ask = |day| request(None, &hosts, &key, at(day)).unwrap();
+            let first = ask(0);
+            assert_ne!(first, ask(1), "the next request is another one");
             let first = pem::parse(first).unwrap();
             let (_, read) = X509CertificationRequest::from_der(first.contents()).unwrap();
             read.verify_signature().unwrap();

@@ -2,11 +2,14 @@
 //!
 //! Juju, a Sentinel or the end of a process announces most of the changes that a unit waits for. The scheduled
 //! reconcile covers the rest. Its pauses grow while the same thing is pending, so that an application that stays
-//! degraded costs its controller next to nothing.
+//! degraded costs its controller next to nothing. While nothing is pending, it waits for the next deadline, if any.
 
 use std::fmt;
 
 use crate::limits::{WAKE_PAUSE_MAX, WAKE_PAUSE_MIN};
+
+/// Stands for what is pending while the charm only waits for a deadline.
+const DEADLINE: &str = "a deadline";
 
 /// The next reconcile without an event. A hook writes it to a file for the watcher.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,12 +57,29 @@ impl ScheduledReconcile {
         }
     }
 
+    /// Schedules a reconcile for a deadline, in seconds since 1970. Nothing is pending until then.
+    #[must_use]
+    pub fn at_deadline(at: u64) -> Self {
+        Self {
+            at,
+            pause: 0,
+            pending: DEADLINE.to_owned(),
+        }
+    }
+
+    /// Returns whether something is pending, as opposed to only a deadline ahead.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        self.pending != DEADLINE
+    }
+
     /// Returns whether the reconcile is due at `now`, in seconds since 1970.
     ///
-    /// It is also due if it is further ahead than the longest pause, because the clock was set back then.
+    /// What is pending is also due if it is further ahead than the longest pause, because the clock was set back then.
     #[must_use]
     pub fn is_due(&self, now: u64) -> bool {
-        self.at <= now || self.at > now.saturating_add(WAKE_PAUSE_MAX.as_secs())
+        self.at <= now
+            || self.is_pending() && self.at > now.saturating_add(WAKE_PAUSE_MAX.as_secs())
     }
 
     /// Parses the output of [`fmt::Display`]. Version 0.1.0 wrote only the time.
@@ -141,6 +161,15 @@ mod tests {
             assert_eq!(next.at, expected, "{phase}");
             last = Some(next);
         }
+    }
+
+    #[test]
+    fn a_deadline_is_due_only_when_it_has_come() {
+        let text = ScheduledReconcile::at_deadline(9_000_000).to_string();
+        let read = ScheduledReconcile::read(&text).unwrap();
+        assert!(!read.is_pending());
+        let due = [0, 8_999_999, 9_000_000].map(|now| read.is_due(now));
+        assert_eq!(due, [false, false, true]);
     }
 
     #[test]

@@ -7,9 +7,12 @@
 //!
 //! Between the units, [`members`] switches TLS on and off. `transfer` brings the authorities of clients' certificates.
 
+mod deadline;
 mod issuer;
 pub mod members;
+mod term;
 mod transfer;
+mod wish;
 
 use std::{
     collections::BTreeSet,
@@ -17,6 +20,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use jiff::Timestamp;
 use tracing::{info, warn};
 
 use crate::{
@@ -39,7 +43,11 @@ use valkey::{
 };
 use workload::{Backend as _, machine};
 
-use self::issuer::Issuer;
+pub use self::deadline::deadline;
+use self::{
+    issuer::{Issuer, Progress},
+    term::Term,
+};
 
 /// Keys in the secret of the authority.
 const CERTIFICATE: &str = "certificate";
@@ -56,14 +64,21 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) {
         .server(&seen.me)
         .is_some_and(|server| server.loading.is_none());
     let stays = ctx.juju.mine.state == UnitState::Member && !ctx.juju.dying;
-    if !stays || !ready || (!wanted && !ctx.juju.mine.tls) {
+    if !stays || !ready {
         return;
     }
     let kept = async {
-        if !wanted {
-            return stop(ctx).await;
+        if !wanted && ctx.juju.mine.tls {
+            stop(ctx).await?;
         }
         let issuer = issuer::find(ctx).await?;
+        if !wanted {
+            ctx.tls_note = issuer.map(|issuer| {
+                let (name, own) = (issuer.application, &ctx.juju.application);
+                format!("TLS: off although {name} is related: run `juju config {own} tls=true`")
+            });
+            return Ok(());
+        }
         publish_issuer(ctx, issuer.as_ref()).await?;
         let behind = members::behind(ctx, seen);
         if ctx.juju.leads_still() {
@@ -74,6 +89,10 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) {
                 tls.others = others;
                 tls.members = on && (tls.members || behind.is_none());
             }
+        }
+        if ctx.juju.app_wanted.tls.is_none() {
+            ctx.tls_note = Some("TLS: waiting for the leader to create the authority".to_owned());
+            return Ok(());
         }
         let trusted = peer_tls::wanted(ctx).is_none() || behind.is_none();
         serve(ctx, issuer, trusted).await?;
@@ -223,12 +242,11 @@ async fn renewed(
     let is_own = served.ends_with(&tls.authority);
     if let Some(issuer) = &issuer {
         let name = &issuer.application;
-        match issuer.certificate(ctx, &hosts, &served).await {
-            // First, clients and the other members get the certificate to trust.
-            Ok(Some(_)) if !trusted || !issuer.is_trusted(ctx) => {
-                ctx.tls_note = Some(format!("TLS: changing to the certificate from {name}"));
-            }
-            Ok(Some(given)) => {
+        let term = Term::read(&served).filter(|_| !is_own);
+        // What the server has stays until there is another certificate, or until shortly before it ends.
+        let kept = term.filter(|term| now.as_second() < term.retires_at());
+        let note = match Box::pin(issuer.certificate(ctx, &hosts, &served)).await {
+            Ok(Progress::Ready(given)) if trusted && issuer.is_trusted(ctx) => {
                 let found = Certificate::read(&given);
                 if found.is_some_and(|found| !found.hosts.contains(&ctx.juju.address)) {
                     ctx.tls_note = Some(format!(
@@ -237,17 +255,27 @@ async fn renewed(
                 }
                 return Ok((given != served).then_some(given));
             }
-            Ok(None) => {
-                ctx.tls_note = Some(format!("TLS: waiting for a certificate from {name}"));
+            // First, clients and the other members get the certificate to trust.
+            Ok(Progress::Ready(_) | Progress::Announcing) => {
+                format!("changing to the certificate from {name}")
             }
-            Err(error) => ctx.tls_note = Some(format!("TLS: {error:#}")),
-        }
-        // What the server has stays until then.
-        if current
-            .as_ref()
-            .is_some_and(|current| !is_own && !current.has_ended(now))
-        {
+            Ok(Progress::Awaited) => match kept.map(|it| Timestamp::from_second(it.ends)) {
+                Some(Ok(ends)) => {
+                    format!("waiting for a certificate from {name}; the present one ends {ends}")
+                }
+                _ => format!("waiting for a certificate from {name}"),
+            },
+            Err(error) => format!("{error:#}"),
+        };
+        ctx.tls_note = Some(format!("TLS: {note}"));
+        if kept.is_some() {
             return Ok(None);
+        }
+        if term.is_some() {
+            warn!(
+                issuer = name,
+                "The certificate ends and was not replaced; the charm's own one takes over"
+            );
         }
     }
     let is_good = |current: &Certificate| current.hosts == hosts && !current.is_due(now);
@@ -271,16 +299,19 @@ async fn read(ctx: &Context) -> anyhow::Result<String> {
 /// Returns the file with the server's key and certificates for a server that starts now, if it has to accept TLS, and how
 /// it connects to other members with TLS, if it can.
 ///
-/// A new unit accepts TLS before it can become the primary. All others start with the certificate that they had.
+/// A new unit accepts TLS before it can become the primary. All others start with the certificate that they had, unless
+/// it ends.
 pub async fn files_for_start(ctx: &mut Context) -> Option<(PathBuf, Option<PeerTls>)> {
     if !is_wanted(ctx) {
         return None;
     }
     let workload = ctx.workload.clone()?;
     let path = workload.layout().server_certificate();
+    let has_authority = ctx.juju.app_wanted.tls.is_some();
     let prepared = async {
-        // A server does not start with a damaged certificate.
-        if Certificate::read(&read(ctx).await?).is_none()
+        // A server does not start with a damaged certificate. With one that has expired meanwhile, no client connects.
+        let term = Term::read(&read(ctx).await?);
+        if term.is_none_or(|term| machine::now().as_second() >= term.retires_at())
             && let Some(text) = renewed(ctx, None, true).await?
         {
             workload.write(&path, text.as_bytes(), PRIVATE).await?;
@@ -294,6 +325,8 @@ pub async fn files_for_start(ctx: &mut Context) -> Option<(PathBuf, Option<PeerT
     };
     match prepared.await {
         Ok(peers) => Some((path, peers)),
+        // The first server starts before the leader creates the authority.
+        Err(_) if !has_authority => None,
         Err(error) => {
             let why = format!("{error:#}");
             warn!(error = why, "The server starts without TLS");

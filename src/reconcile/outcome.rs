@@ -8,7 +8,7 @@ use crate::{
     apply,
     context::{Context, unix_now},
     history,
-    integrations::monitoring,
+    integrations::{monitoring, tls},
     metrics::Facts,
     offline,
     schedule::ScheduledReconcile,
@@ -64,7 +64,7 @@ pub(super) async fn remember(ctx: &mut Context, seen: &Observation) {
 }
 
 /// Schedules the next reconcile for when no event comes: a problem is looked at again, with growing pauses, until it is
-/// gone.
+/// gone, and no deadline passes unnoticed.
 pub(super) async fn schedule(
     ctx: &Context,
     seen: &Observation,
@@ -85,6 +85,10 @@ pub(super) async fn schedule(
     let known = known.and_then(|bytes| String::from_utf8(bytes).ok());
     let before = known.as_deref().and_then(ScheduledReconcile::read);
     let (before, now) = (before.as_ref(), unix_now());
+    let deadline = tls::deadline(ctx).await;
+    let deadline_in = deadline.map(|at| at.saturating_sub(now));
+    let decided_in = [planner::decided_in(seen), deadline_in];
+    let decided_in = decided_in.into_iter().flatten().min();
     let changing = ctx
         .users_secret
         .as_ref()
@@ -94,15 +98,10 @@ pub(super) async fn schedule(
     let next = match (left_open(seen, plan, own), changing) {
         (Some(open), changing) => {
             let open = format!("{open}\n{}", changing.unwrap_or_default());
-            Some(ScheduledReconcile::next(
-                before,
-                &open,
-                planner::decided_in(seen),
-                now,
-            ))
+            Some(ScheduledReconcile::next(before, &open, decided_in, now))
         }
         (None, Some(changing)) => Some(ScheduledReconcile::at_once(before, &changing, now)),
-        (None, None) => None,
+        (None, None) => deadline.map(ScheduledReconcile::at_deadline),
     };
     let noted = match next {
         Some(next) => {

@@ -92,7 +92,11 @@ impl Schedule {
             return Pending::Nothing;
         };
         if !scheduled.is_due(unix_now()) || self.handled.as_ref() == Some(&text) {
-            return Pending::Something;
+            return if scheduled.is_pending() {
+                Pending::Something
+            } else {
+                Pending::Nothing
+            };
         }
         self.handled = Some(text);
         Pending::Due

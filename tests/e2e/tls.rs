@@ -1,5 +1,7 @@
 //! Clients can connect with TLS, and change to it and back while the application runs.
 
+mod issuers;
+
 use std::{
     collections::BTreeSet,
     fs,

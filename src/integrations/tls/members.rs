@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use crate::{
     apply::{self, PRIVATE},
-    certificate::{Certificate, private_key_in},
+    certificate::{Certificate, as_anchor, private_key_in},
     context::Context,
     limits::TRUSTED_AUTHORITIES_MAX,
     peer_tls,
@@ -63,13 +63,15 @@ fn authorities(current: &str, old: &str, now: jiff::Timestamp) -> String {
     let each = |text| str::split_inclusive(text, "-----END CERTIFICATE-----\n");
     let mut found: Vec<&str> = Vec::new();
     for one in each(current).chain(each(old)) {
+        let marked = one.split_once("-----END TRUSTED CERTIFICATE-----\n");
+        let one = marked.map_or(one, |(_, usual)| usual);
         let is_valid = Certificate::read(one).is_some_and(|it| !it.has_ended(now));
         if is_valid && !found.contains(&one) {
             found.push(one);
         }
     }
     found.truncate(TRUSTED_AUTHORITIES_MAX);
-    found.concat()
+    found.into_iter().map(as_anchor).collect()
 }
 
 /// Returns a digest of the authorities that every member has to trust.
@@ -145,7 +147,7 @@ pub(super) async fn has_left(ctx: &mut Context) -> anyhow::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::certificate::Authority;
+    use crate::certificate::{Authority, certificates_in};
 
     #[test]
     fn former_authorities_are_trusted_until_they_expire() {
@@ -158,5 +160,17 @@ mod tests {
         assert_eq!(authorities(&own, "damaged", now), own);
         let later = jiff::Timestamp::from_second(3_000_000_000).unwrap();
         assert_eq!(authorities("", &both, later), "");
+    }
+
+    #[test]
+    fn an_authority_below_another_one_is_marked_as_trusted_once() {
+        let now = jiff::Timestamp::from_second(1_800_000_000).unwrap();
+        let root = Authority::create("a", None, now).unwrap();
+        let chain = certificates_in(&root.issue_to_client("b", now).unwrap()).concat();
+        let file = authorities(&chain, "", now);
+        assert_eq!(file.matches("BEGIN TRUSTED").count(), 1);
+        assert!(file.ends_with(&chain));
+        assert_eq!(authorities(&chain, &file, now), file);
+        assert_eq!(authorities("", &file, now), file);
     }
 }

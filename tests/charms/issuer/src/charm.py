@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import ops
+import strict
 from charmlibs.interfaces.certificate_transfer import CertificateTransferProvides
 from charmlibs.interfaces.tls_certificates import (
     Certificate,
@@ -42,6 +43,8 @@ class Issuer(ops.CharmBase):
             key = PrivateKey.generate()
             names = CertificateRequestAttributes(common_name="test authority")
             certificate = Certificate.generate_self_signed_ca(names, key, timedelta(days=365))
+            if self.config["domain"]:
+                certificate = strict.intermediate(key)
             kept = {"key": str(key), "certificate": str(certificate)}
             self.app.add_secret(kept, label=label)
         key = PrivateKey.from_string(kept["key"])
@@ -57,7 +60,15 @@ class Issuer(ops.CharmBase):
             if self.config["names-only"] and request.sans_ip:
                 self._refuse(asked)
                 continue
-            made = request.sign(authority, key, timedelta(days=int(self.config["days"])))
+            domain, seconds = str(self.config["domain"]), int(self.config["seconds"])
+            if domain and (error := strict.objection(request, domain, str(self.config["key-type"]))):
+                self.tls.set_relation_error(ProviderCertificateError(asked.relation_id, request, error))
+                continue
+            left = timedelta(seconds=seconds) or timedelta(days=int(self.config["days"]))
+            if domain or seconds:
+                made = strict.sign(request, authority, key, left)
+            else:
+                made = request.sign(authority, key, left)
             self.tls.set_relation_certificate(
                 ProviderCertificate(
                     relation_id=asked.relation_id,
