@@ -128,6 +128,9 @@ pub enum Request {
     RemoveRelation {
         /// The two endpoints.
         endpoints: [String; 2],
+        /// Deletes it at once, without hooks.
+        #[serde(default)]
+        force: bool,
     },
     /// Offers endpoints to other models. Answer: [`Response::Names`] (the offer's URL).
     Offer {

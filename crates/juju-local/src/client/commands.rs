@@ -360,9 +360,10 @@ pub fn integrate(model: &Model, endpoints: Vec<String>, given: &Wait) -> Done {
 /// # Errors
 ///
 /// If the engine refuses.
-pub fn remove_relation(model: &Model, endpoints: Vec<String>) -> Done {
+pub fn remove_relation(model: &Model, endpoints: Vec<String>, force: bool) -> Done {
     model.order(&Request::RemoveRelation {
         endpoints: two(endpoints)?,
+        force,
     })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -98,7 +98,9 @@ fn send(model: &connect::Model, command: Command) -> Done {
         Command::Integrate { endpoints, wait } => commands::integrate(model, endpoints, &wait),
         Command::Offer { endpoints, name } => offers::offer(model, &endpoints, name),
         Command::Consume { offer, name } => offers::consume(model, &offer, name),
-        Command::RemoveRelation { endpoints } => commands::remove_relation(model, endpoints),
+        Command::RemoveRelation { endpoints, force } => {
+            commands::remove_relation(model, endpoints, force)
+        }
         Command::Config(given) => commands::config(model, given),
         Command::Status(given) => status::status(model, &given),
         Command::WaitFor(given) => wait::wait_for(model, &given),

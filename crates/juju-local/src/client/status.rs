@@ -16,6 +16,9 @@ use crate::report::{StatusReport, StatusText, UnitReport};
 /// Longest version that is shown whole.
 const VERSION_MAX: usize = 15;
 
+/// Longest message that the table shows whole, as in Juju.
+const MESSAGE_MAX: usize = 120;
+
 /// Asks the engine for the status.
 ///
 /// # Errors
@@ -388,9 +391,8 @@ fn short(report: &StatusReport) -> String {
     text
 }
 
-/// Unlike Juju, shows a message of any length, because its end often says what to do.
 fn message(text: &str) -> Cell {
-    styled(text, Style::Message)
+    styled(cut(text, MESSAGE_MAX), Style::Message)
 }
 
 /// Returns the message for a unit: the agent's current hook or action, then the charm's message.

@@ -145,6 +145,7 @@ fn adopt(
         version: String::new(),
         created: Timestamp::now(),
         force_units: false,
+        forced: false,
         service_host: super::pods::free_service(&state.model),
     };
     let mut next = state.model.clone();

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use crate::charm::Charm;
 
 use super::remote::{Offer, Remote, Saas};
-use super::resolver::Local;
+use super::resolver::{Local, RemoteRelation};
 use super::secrets::Secret;
 
 /// Key and value of a databag, of a secret, of the charm's state.
@@ -266,6 +266,9 @@ pub struct Application {
     pub dying_since: Option<Timestamp>,
     /// How its units are removed.
     pub destroy_storage: bool,
+    /// Whether its removal does not wait for related units.
+    #[serde(default)]
+    pub forced: bool,
     /// Options that the user has set.
     pub config: serde_json::Map<String, Value>,
     /// Environment that the user has given for all hooks.
@@ -413,7 +416,7 @@ pub struct Relation {
     pub endpoints: Vec<Endpoint>,
     /// Alive or Dying.
     pub life: Life,
-    /// Whether only units on the same machine see each other.
+    /// Whether it has the scope of a container. In 3.6, only units on the same machine see each other then.
     #[serde(default)]
     pub container: bool,
     /// Units in scope.
@@ -724,7 +727,14 @@ impl Model {
     pub fn restart_agent(&mut self, unit: &str) {
         self.watch_again(unit);
         if let Some(unit) = self.units.get_mut(unit) {
-            for known in unit.local.relations.values_mut() {
+            // It forgets relations that are gone, except that of a hook which it has to finish.
+            let flight = unit.local.flight.as_ref();
+            let unfinished = flight
+                .and_then(|it| it.hook.relation.as_ref())
+                .map(|it| it.id);
+            let relations = &mut unit.local.relations;
+            relations.retain(|id, known| known.gone.is_none() || unfinished == Some(*id));
+            for known in relations.values_mut() {
                 known.restored = true;
             }
         }
@@ -759,6 +769,49 @@ impl Model {
         }
     }
 
+    /// Deletes a relation without telling the agents. They go on with the state that they heard of last.
+    pub fn force_out(&mut self, id: u64) {
+        let Some(relation) = self.relations.remove(&id) else {
+            return;
+        };
+        let views: Vec<_> = self
+            .units
+            .values()
+            .map(|unit| self.as_seen_by(&relation, unit))
+            .collect();
+        for (unit, view) in self.units.values_mut().zip(views) {
+            if let Some(known) = unit.local.relations.get_mut(&id) {
+                known.gone = view;
+            }
+        }
+    }
+
+    /// Returns what a unit's agent hears of a relation; `None` if it is not one of its application.
+    #[must_use]
+    pub fn as_seen_by(&self, relation: &Relation, unit: &Unit) -> Option<RemoteRelation> {
+        let own = relation.own(&unit.application)?;
+        let other = relation.other(&unit.application)?;
+        let bag = relation.applications.get(&other.application);
+        Some(RemoteRelation {
+            id: relation.id,
+            endpoint: own.name.clone(),
+            peer: relation.is_peer(),
+            life: relation.life,
+            application: other.application.clone(),
+            members: self.remote_members(relation, unit),
+            application_version: bag.map_or(0, |bag| bag.version(self.variant)),
+        })
+    }
+
+    /// Returns the own endpoint of a relation that a unit knows, even if the relation is gone.
+    #[must_use]
+    pub fn endpoint_of<'a>(&'a self, unit: &'a Unit, relation: u64) -> Option<&'a str> {
+        match self.relations.get(&relation) {
+            Some(relation) => Some(&relation.own(&unit.application)?.name),
+            None => Some(&unit.local.relations.get(&relation)?.gone.as_ref()?.endpoint),
+        }
+    }
+
     /// Returns the members of a relation that a unit's agent knows, with the versions of their databags.
     ///
     /// In 3.6 a clean-up job marks all scopes of a dying unit as departing at once. In 4.0 a unit remains a
@@ -775,7 +828,10 @@ impl Model {
             .filter(|name| peer == (application_of(name) == me.application))
             .filter(|name| {
                 let machine = |unit: &Unit| unit.machine == me.machine;
-                !relation.container || self.units.get(*name).is_some_and(machine)
+                // 4.0 does not keep the scope of a container.
+                !relation.container
+                    || self.variant.is_four()
+                    || self.units.get(*name).is_some_and(machine)
             })
             .filter(|name| {
                 // Units of other models are not in this one.

@@ -219,12 +219,16 @@ pub fn add_relation(model: &mut Model, endpoints: Vec<Endpoint>, remote: Option<
     model.relations.insert(id, relation);
 }
 
-/// Marks a relation as no longer wanted.
+/// Marks a relation as no longer wanted. With `force`, it is deleted at once, and no hook runs.
 ///
 /// # Errors
 ///
 /// If there is none, or several.
-pub fn remove_relation(model: &mut Model, ends: &[String; 2]) -> Result<Response, String> {
+pub fn remove_relation(
+    model: &mut Model,
+    ends: &[String; 2],
+    force: bool,
+) -> Result<Response, String> {
     for end in ends {
         candidates(model, end)?;
     }
@@ -247,7 +251,9 @@ pub fn remove_relation(model: &mut Model, ends: &[String; 2]) -> Result<Response
             format!("{shown:?} could refer to several relations; name the endpoints")
         });
     };
-    if let Some(relation) = model.relations.get_mut(id) {
+    if force {
+        model.force_out(*id);
+    } else if let Some(relation) = model.relations.get_mut(id) {
         relation.life = Life::Dying;
     }
     Ok(Response::Done)

@@ -30,6 +30,19 @@ pub fn destroy_unit(
     }
 }
 
+/// Deletes an application's relations with others of this model. Their units still run the hooks that were due.
+pub fn force_relations_out(model: &mut Model, application: &str) {
+    let ids: Vec<u64> = model
+        .relations
+        .values()
+        .filter(|it| it.own(application).is_some() && !it.is_peer() && it.remote.is_none())
+        .map(|it| it.id)
+        .collect();
+    for id in ids {
+        model.force_out(id);
+    }
+}
+
 /// Drops a storage instance's attachment; the instance goes too if that is wanted.
 pub fn detach(engine: &Engine, state: &mut State, id: &str) {
     let Some(storage) = state.model.storage.get_mut(id) else {
@@ -307,10 +320,13 @@ fn tidy(engine: &Engine, state: &mut State) -> bool {
                 .values()
                 .any(|unit| unit.application == **name)
         })
-        // The other model has yet to see the end of the relation.
-        .filter(|(name, _)| {
+        // Related units, or the other model, have yet to see the end of the relation.
+        .filter(|(name, application)| {
             let mut relations = state.model.relations.values();
-            !relations.any(|relation| relation.remote.is_some() && relation.own(name).is_some())
+            !relations.any(|it| {
+                let is_awaited = it.remote.is_some() || !(it.is_peer() || application.forced);
+                is_awaited && it.own(name).is_some()
+            })
         })
         // The name stays reserved until the machines are removed. New units would otherwise use the old directories.
         .filter(|(name, _)| {
@@ -326,6 +342,7 @@ fn tidy(engine: &Engine, state: &mut State) -> bool {
         state.model.relations.remove(&id);
     }
     for name in gone {
+        force_relations_out(&mut state.model, &name);
         state.model.applications.remove(&name);
         state
             .model

@@ -115,7 +115,9 @@ fn answer_locked(engine: &Engine, state: &mut State, request: Request) -> Result
             no_retry,
         } => resolved(&mut state.model, &units, all, no_retry)?,
         Request::Integrate { endpoints } => integrate(&mut state.model, &endpoints)?,
-        Request::RemoveRelation { endpoints } => remove_relation(&mut state.model, &endpoints)?,
+        Request::RemoveRelation { endpoints, force } => {
+            remove_relation(&mut state.model, &endpoints, force)?
+        }
         offer @ (Request::Offer { .. } | Request::Admit { .. } | Request::Consume { .. }) => {
             offers::answer(&mut state.model, offer)?
         }
@@ -444,12 +446,16 @@ fn remove_application(model: &mut Model, name: &str, how: Removal) -> Result<Res
     if let Some(application) = model.applications.get_mut(name) {
         application.life = Life::Dying;
         application.destroy_storage |= how.destroy_storage;
+        application.forced |= how.force;
         application.dying_since.get_or_insert(Timestamp::now());
     }
     for relation in model.relations.values_mut() {
         if relation.own(name).is_some() {
             relation.life = Life::Dying;
         }
+    }
+    if how.force && how.no_wait {
+        removal::force_relations_out(model, name);
     }
     if how.force {
         for unit in &units {

@@ -58,6 +58,8 @@ pub struct LocalRelation {
     pub owed: Option<String>,
     /// The agent has restarted since, and no longer knows that this is a peer relation.
     pub restored: bool,
+    /// The last state that the agent heard of, if the relation was removed by force since.
+    pub gone: Option<RemoteRelation>,
 }
 
 /// A hook in progress.
@@ -134,7 +136,7 @@ pub struct Remote {
 }
 
 /// The controller's state of a relation.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RemoteRelation {
     /// Number.
     pub id: u64,
@@ -253,7 +255,10 @@ pub fn next(local: &Local, remote: &Remote) -> Next {
     } else {
         free || installing
     };
-    if looks_at_storage && let Some(storage) = next_storage(local, remote, dying) {
+    if looks_at_storage
+        && !breaks_peers_first(local, remote)
+        && let Some(storage) = next_storage(local, remote, dying)
+    {
         return storage;
     }
     if let Some(flight) = &local.flight
@@ -342,6 +347,18 @@ fn next_created(local: &Local, remote: &Remote) -> Option<Next> {
         }
     }
     None
+}
+
+/// Returns whether the peer relation of a removed application ends before the unit's storage is detached.
+///
+/// In Juju that is a race, which the relation can win only after the agent has restarted. Here it always does then,
+/// because this order leaves a charm the least.
+fn breaks_peers_first(local: &Local, remote: &Remote) -> bool {
+    remote.relations.iter().any(|relation| {
+        let known = local.relations.get(&relation.id);
+        let ends = relation.peer && relation.life != Life::Alive;
+        ends && known.is_some_and(|known| known.created && known.restored)
+    })
 }
 
 /// Decides which storage hook is due.

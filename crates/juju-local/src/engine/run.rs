@@ -302,12 +302,11 @@ fn about(model: &Model, context: &Context, paths: &Paths, set: &mut impl FnMut(&
         return;
     };
     let task = context.task.and_then(|id| model.tasks.get(&id));
-    if let Some(relation) = context.relation.and_then(|id| model.relations.get(&id)) {
-        let end = relation
-            .own(&unit.application)
-            .map_or("", |end| end.name.as_str());
+    if let Some(id) = context.relation
+        && let Some(end) = model.endpoint_of(unit, id)
+    {
         set("JUJU_RELATION", end);
-        set("JUJU_RELATION_ID", &relation.shown_id(&unit.application));
+        set("JUJU_RELATION_ID", &format!("{end}:{id}"));
         set(
             "JUJU_REMOTE_UNIT",
             context.remote_unit.as_deref().unwrap_or_default(),

@@ -19,7 +19,7 @@ use super::log::{self, Log};
 use super::model::{Life, Map, Model, Variant};
 use super::paths::Paths;
 use super::pods::Cluster;
-use super::resolver::{self, Hook, Next, Remote, RemoteRelation};
+use super::resolver::{self, Hook, Next, Remote};
 use super::secrets::{self, hex};
 use super::subordinates;
 
@@ -198,20 +198,13 @@ impl State {
         let mut relations: Vec<_> = model
             .relations
             .values()
-            .filter_map(|relation| {
-                let own = relation.own(&unit.application)?;
-                let other = relation.other(&unit.application)?;
-                let bag = relation.applications.get(&other.application);
-                Some(RemoteRelation {
-                    id: relation.id,
-                    endpoint: own.name.clone(),
-                    peer: relation.is_peer(),
-                    life: relation.life,
-                    application: other.application.clone(),
-                    members: model.remote_members(relation, unit),
-                    application_version: bag.map_or(0, |bag| bag.version(model.variant)),
-                })
-            })
+            .filter_map(|relation| model.as_seen_by(relation, unit))
+            .chain(
+                unit.local
+                    .relations
+                    .values()
+                    .filter_map(|it| it.gone.clone()),
+            )
             .collect();
         // Juju iterates over a hash map here, so charms must not rely on the order.
         relations.sort_by_key(|relation| {

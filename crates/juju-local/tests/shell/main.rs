@@ -11,6 +11,7 @@ mod databags;
 mod driver;
 mod engine;
 mod failures;
+mod forced;
 mod lifecycle;
 mod local;
 mod models;

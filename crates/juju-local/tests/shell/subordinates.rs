@@ -33,7 +33,7 @@ fn helpers(local: &Local, unit: &str) -> Vec<String> {
 
 #[test]
 fn each_principal_unit_has_its_own_subordinate_one() {
-    let local = Local::deployed("4.0", 2);
+    let local = Local::deployed("3.6", 2);
     deploy_helper(&local);
     assert!(
         local
@@ -88,6 +88,17 @@ fn each_principal_unit_has_its_own_subordinate_one() {
     local.settle();
     assert_eq!(local.unit("app/1")["workload-status"]["current"], "active");
     assert_ne!(local.status()["applications"]["helper"], Value::Null);
+}
+
+#[test]
+fn in_4_0_all_units_of_a_container_relation_see_each_other() {
+    let local = Local::deployed("4.0", 2);
+    deploy_helper(&local);
+    local.ok(&["integrate", "helper", "app"]);
+    for helper in ["helper/0", "helper/1"] {
+        local.until_event("app/0", &format!("juju-info-relation-joined {helper}"));
+        local.until_event(helper, "host-relation-joined app/0");
+    }
 }
 
 #[test]

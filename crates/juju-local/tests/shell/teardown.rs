@@ -212,6 +212,30 @@ fn a_departing_unit_whose_agent_has_restarted_also_breaks_the_peer_relation() {
 }
 
 #[test]
+fn after_an_agent_restart_a_removed_application_loses_its_peers_before_its_storage() {
+    let local = Local::deployed("3.6", 2);
+    local.ok(&["handle", "agent-restart", "app/1"]);
+    let before = local.events("app/1").len();
+    let script = "echo \"[$(relation-ids peers)]\" >$SHELL_CHARM/peers";
+    local.on("app/1", "data-storage-detaching", script);
+    local.ok(&["remove-application", "app", "--wait=60s"]);
+    assert_eq!(
+        local.since("app/1", before),
+        [
+            "peers-relation-departed app/0 leaving:app/1",
+            "peers-relation-broken",
+            "data-storage-detaching data/1",
+            "stop",
+            "remove"
+        ]
+    );
+    assert_eq!(
+        fs::read_to_string(local.notes().join("peers")).unwrap(),
+        "[]\n"
+    );
+}
+
+#[test]
 fn goal_state_marks_departing_units() {
     let local = Local::deployed("4.0", 3);
     local.on(

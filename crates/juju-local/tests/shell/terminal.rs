@@ -78,7 +78,9 @@ fn waiting_and_watching_replace_their_own_lines_and_no_others() {
 
     let message = format!("{}: do this", "long ".repeat(60));
     local.exec("app/0", &format!("status-set blocked '{message}'"));
-    assert!(local.ok(&["status"]).contains(&message));
+    assert!(local.ok(&["status", "--format", "json"]).contains(&message));
+    let message = format!("{}...", &message[..117]);
+    assert!(local.ok(&["status"]).contains(&format!("{message}\n")));
     // The watch ends when it has written several tables.
     let watch = r#"read -r _; echo before; "$JL" status --watch 50ms &
         while [ "$(sed -n 's/wchar: //p' /proc/$!/io)" -lt 9000 ]; do sleep 0.05; done; kill $!"#;

@@ -95,6 +95,9 @@ pub enum Command {
         /// The two ends, each APPLICATION or APPLICATION:ENDPOINT
         #[arg(num_args = 2, required = true, value_name = "APPLICATION[:ENDPOINT]")]
         endpoints: Vec<String>,
+        /// Remove it at once, without running hooks
+        #[arg(long)]
+        force: bool,
     },
     /// Show or change an application's options
     Config(Config),

@@ -38,8 +38,16 @@ pub fn network_get(call: &mut Call<'_>) -> Result<String, Fault> {
         Some("") => return usage("no binding name specified"),
         Some(name) => name.to_owned(),
     };
-    if let Some(text) = flags.value("relation") {
-        super::relations::relation_id(call, text)?;
+    let relation = match flags.value("relation") {
+        Some(text) => Some(super::relations::relation_id(call, text)?),
+        None => call.context.relation,
+    };
+    if let Some(id) = relation.filter(|id| !call.model().relations.contains_key(id)) {
+        return failed(if call.model().variant.is_four() {
+            super::relations::UNAUTHORIZED.to_owned()
+        } else {
+            format!("relation {id} not found")
+        });
     }
     let (unit, application) = call.unit()?;
     let metadata = &application.charm.metadata;

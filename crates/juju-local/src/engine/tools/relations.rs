@@ -30,10 +30,18 @@ pub fn relation_id(call: &Call<'_>, text: &str) -> Result<u64, Fault> {
     }
 }
 
-/// Returns a relation that is known to exist.
+/// What 4.0 answers to some questions about a relation that is gone.
+pub const UNAUTHORIZED: &str = "permission denied (unauthorized access)";
+
+/// Returns a relation that the agent knows, unless the controller has removed it.
 fn relation<'a>(call: &'a Call<'_>, id: u64) -> Result<&'a Relation, Fault> {
     let found = call.model().relations.get(&id);
-    found.ok_or_else(|| Fault::Failed(format!("relation {id} not found")))
+    let why = if call.model().variant.is_four() {
+        "getting regular relation by key: relation not found"
+    } else {
+        "permission denied"
+    };
+    found.ok_or_else(|| Fault::Failed(why.to_owned()))
 }
 
 /// `relation-ids`
@@ -48,21 +56,20 @@ pub fn relation_ids(call: &mut Call<'_>) -> Result<String, Fault> {
         (None, Some(facts)) => facts.endpoint.clone(),
         (None, None) => return usage("no endpoint name specified"),
     };
+    let model = call.model();
+    // 3.6 hides a relation that ends as soon as it has no members, and 4.0 only after its `relation-broken`.
+    let is_hidden = |id: u64| {
+        let ends = |it: &Relation| !it.is_peer() && it.life != Life::Alive;
+        !model.variant.is_four()
+            && model.relations.get(&id).is_some_and(ends)
+            && call.context.members(model, id).is_empty()
+    };
     let mut ids: Vec<String> = unit
         .local
         .relations
         .keys()
-        .filter_map(|id| call.model().relations.get(id))
-        .filter(|relation| {
-            relation
-                .own(&unit.application)
-                .is_some_and(|end| end.name == endpoint)
-        })
-        .filter(|relation| {
-            let broken = !relation.is_peer() && relation.life != Life::Alive;
-            !broken || !call.context.members(call.model(), relation.id).is_empty()
-        })
-        .map(|relation| relation.shown_id(&unit.application))
+        .filter(|id| model.endpoint_of(unit, **id) == Some(&endpoint) && !is_hidden(**id))
+        .map(|id| format!("{endpoint}:{id}"))
         .collect();
     ids.sort();
     call.print(&flags, &json!(ids), "smart")
@@ -79,7 +86,11 @@ pub fn relation_list(call: &mut Call<'_>) -> Result<String, Fault> {
         return usage(format!("unrecognized args: [{extra:?}]"));
     }
     let id = relation_of(call, &flags)?;
-    let value = if flags.is_set("app") {
+    let known = call.unit()?.0.local.relations.get(&id);
+    let gone = known.and_then(|known| known.gone.as_ref());
+    let value = if let Some(gone) = gone.filter(|_| flags.is_set("app")) {
+        json!(gone.application)
+    } else if flags.is_set("app") {
         let other = relation(call, id)?.other(&call.application());
         json!(other.map(|end| end.application.clone()).unwrap_or_default())
     } else {
@@ -184,6 +195,9 @@ fn unit_bag(call: &mut Call<'_>, id: u64, target: &str) -> Result<Map, Fault> {
 /// Returns an application's databag as the caller sees it.
 fn application_bag(call: &mut Call<'_>, id: u64, target: &str) -> Result<Map, Fault> {
     let own = call.application();
+    if target == own && call.model().variant.is_four() && relation(call, id).is_err() {
+        return failed(UNAUTHORIZED);
+    }
     let relation = relation(call, id)?;
     if relation.own(target).is_none() {
         return failed("permission denied");
