@@ -29,6 +29,9 @@ use workload::{Kind, Workload, machine};
 /// Endpoint of the peer relation.
 pub const PEERS: &str = "valkey-peers";
 
+/// Endpoint for applications that get a user of their own.
+pub const CLIENTS: &str = "valkey-client";
+
 /// Endpoint for applications that know only the interface `redis`.
 pub const REDIS: &str = "redis";
 
@@ -142,6 +145,8 @@ pub struct JujuState {
     ///
     /// Juju hides a relation from a unit that has not entered it yet or has left it already, but not here.
     pub related: Option<BTreeMap<String, BTreeSet<String>>>,
+    /// The relations of [`CLIENTS`] by id. Only the leader reads them; `None` if they are not known.
+    pub client_relations: Option<BTreeMap<String, Relation>>,
     /// Ids of the relations with applications that send no password.
     pub redis_relations: Vec<String>,
     /// State of this unit's storage.
@@ -158,6 +163,24 @@ pub struct JujuState {
     pub credentials_generations: BTreeMap<UnitName, u64>,
     /// Credentials generation in the application's databag, if this hook succeeds.
     pub app_credentials_generation: u64,
+}
+
+/// A relation with another application, as this unit finds it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Relation {
+    /// It exists.
+    Open {
+        /// Name of the other application.
+        application: String,
+        /// The databag of that application.
+        bag: Databag,
+    },
+    /// It cannot be read now, for this reason.
+    Unreadable(String),
+    /// This unit leaves it with this hook.
+    Broken,
+    /// The controller does not have it any more.
+    Gone,
 }
 
 /// The watcher's configuration. The file contains passwords, so only the charm's user can read it.

@@ -13,7 +13,7 @@ use crate::{
 };
 use juju::{Environment, Event, HookTools, SecretContext, ToolError, hook_tools::SecretRef};
 use planner::Intent;
-use workload::{Workload, systemd::Said};
+use workload::{Backend as _, Workload, systemd::Said};
 
 /// Handles what Juju dispatched the charm for.
 ///
@@ -89,6 +89,7 @@ async fn react(env: Environment, tools: HookTools, event: &Event) -> anyhow::Res
         return remove_revision(&tools, secret).await;
     }
     let mut ctx = observe::begin(env, tools).await?;
+    note_related_endpoints(&ctx).await;
     forward_service_logs(&ctx, event).await;
     match event {
         Event::StorageDetaching(storage) if storage.name == STORAGE => {
@@ -99,6 +100,29 @@ async fn react(env: Environment, tools: HookTools, event: &Event) -> anyhow::Res
             prepare(&mut ctx, event).await?;
             reconcile::run(&mut ctx, Intent::Reconcile).await.map(drop)
         }
+    }
+}
+
+/// Records which endpoints have relations, so that later runs need not ask for all of them.
+async fn note_related_endpoints(ctx: &Context) {
+    let Some(workload) = &ctx.workload else {
+        return;
+    };
+    let path = observe::related_endpoints_file(workload);
+    if let Some(related) = &ctx.juju.related {
+        let related = related.iter().filter(|(_, others)| !others.is_empty());
+        let endpoints: Vec<&str> = related.map(|(endpoint, _)| endpoint.as_str()).collect();
+        let text = endpoints.join("\n").into_bytes();
+        let known = workload.read(&path).await.ok().flatten();
+        if known.as_ref() == Some(&text)
+            || workload.write(&path, &text, apply::PRIVATE).await.is_ok()
+        {
+            return;
+        }
+    }
+    // Without the file, they ask for all.
+    if let Err(error) = workload.remove(&path).await {
+        warn!(%error, "Cannot remove the outdated list of related endpoints");
     }
 }
 

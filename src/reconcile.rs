@@ -13,6 +13,7 @@
 mod outcome;
 pub mod pacing;
 mod progress;
+mod publisher;
 
 use anyhow::Context as _;
 use tokio::time::Instant;
@@ -30,13 +31,14 @@ use crate::{
 };
 use juju::ToolError;
 use planner::{
-    Intent, Observation, Plan, Step, invariants,
+    Intent, Observation, Plan, Reason, Step, invariants,
     observation::{Lease, Process},
 };
 
 use self::{
     pacing::{Applied, Next, Pacing},
     progress::Progress,
+    publisher::Published,
 };
 
 /// How a reconcile ended.
@@ -53,6 +55,14 @@ struct Failure {
     error: anyhow::Error,
 }
 
+/// How observing, planning and applying ended.
+enum Settled {
+    /// The rest of the reconcile follows.
+    Now(Outcome, Option<Failure>),
+    /// A new primary was published. The hook ends, so that Juju passes it on.
+    Later(Observation),
+}
+
 /// Reconciles once: [`Intent::Reconcile`] for nearly all events, [`Intent::Leave`] when the unit loses its storage.
 ///
 /// # Errors
@@ -60,7 +70,14 @@ struct Failure {
 /// When a hook tool fails, a plan would break an invariant, or a unit cannot leave without losing data.
 pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
     let leaving = intent == Intent::Leave;
-    let (Outcome { mut seen, plan }, failure) = settle(ctx, &intent).await?;
+    publisher::claim(ctx);
+    let (Outcome { mut seen, plan }, failure) = match Box::pin(settle(ctx, &intent)).await? {
+        Settled::Now(outcome, failure) => (outcome, failure),
+        Settled::Later(seen) => {
+            let plan = Plan::Wait(Reason::FailingOver);
+            return Ok(Outcome { seen, plan });
+        }
+    };
     if leaving && plan != Plan::Done {
         return Err(outcome::refusal(&seen.me, &plan, failure));
     }
@@ -104,18 +121,30 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
 }
 
 /// Observes, plans and applies until [`Pacing`] says that the rest is for a later hook.
-async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<(Outcome, Option<Failure>)> {
+async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<Settled> {
     let begun = Instant::now();
     let mut pacing = Pacing::new(intent);
     let mut progress = Progress::default();
     let mut failure: Option<Failure> = None;
     // The primary that related applications are known to have.
     let mut published = None;
+    let mut early = Published::read(ctx, intent).await;
+    let mut holds_lease = false;
+    let mut may_move = *intent == Intent::Reconcile;
     while !pacing.exhausted() {
+        if !holds_lease && let Some(seen) = Box::pin(early.update(ctx)).await? {
+            return Ok(Settled::Later(seen));
+        }
         let seen = observe::observe(ctx, intent.clone()).await;
         let plan = planner::plan(&seen);
         invariants::permit(&seen, &plan)
             .map_err(|breach| anyhow::anyhow!("refused to break an invariant: {breach}"))?;
+        holds_lease = seen.lease == Lease::Mine || plan.steps().contains(&Step::TakeLease);
+        // Before the integrations, so that a new application gets the address that stays.
+        if may_move && plan == Plan::Done && Box::pin(publisher::move_primary(ctx, &seen)).await {
+            may_move = false;
+            continue;
+        }
         if let Plan::Act { steps, why } = &plan {
             info!(unit = %seen.me, reason = why, steps = steps.len(), "Plan");
         }
@@ -131,7 +160,7 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<(Outcome, 
                 let may_end = *intent == Intent::Reconcile && seen.lease != Lease::Mine;
                 if may_end && seen.primary() != published {
                     match Box::pin(valkey_client::names_previous_primary(ctx, &seen)).await {
-                        Some(true) => return Ok((Outcome { seen, plan }, failure)),
+                        Some(true) => return Ok(Settled::Now(Outcome { seen, plan }, failure)),
                         Some(false) => published = seen.primary(),
                         None => {}
                     }
@@ -145,12 +174,12 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<(Outcome, 
                         && seen.local.server == Process::Running
                         && !peers::know_address(ctx)
                     {
-                        return Ok((Outcome { seen, plan }, failure));
+                        return Ok(Settled::Now(Outcome { seen, plan }, failure));
                     }
                     observe::refresh_departing(ctx).await;
                 }
             }
-            Next::End => return Ok((Outcome { seen, plan }, failure)),
+            Next::End => return Ok(Settled::Now(Outcome { seen, plan }, failure)),
         }
     }
     anyhow::bail!("cannot finish: every observation led to another plan, as often as is allowed")

@@ -9,7 +9,10 @@ use crate::{
 };
 use juju::{Environment, HookTools};
 use planner::{Intent, peer_data::UnitState};
-use workload::{Backend as _, PebbleWorkload, Service, ServiceStatus};
+use workload::{
+    Backend as _, PebbleWorkload, Service, ServiceStatus, Stop,
+    limits::{SERVER_STOP_LIMIT, SMALL_STOP_LIMIT},
+};
 
 /// Handles `storage-detaching`: the unit leaves the application, with a switchover first if it is the primary.
 ///
@@ -24,6 +27,11 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
     );
     // The watcher would wake a charm that has nothing left to do.
     apply::stop_charm_services(ctx).await?;
+    observe::rely_on_own_files(ctx).await;
+    let none_stays = ctx.juju.dying && ctx.juju.peers.values().all(|unit| unit.dying);
+    if ctx.credentials.is_none() && (none_stays || ctx.juju.relation.is_none()) {
+        stop_by_signal(ctx).await?;
+    }
     let left = reconcile::run(ctx, Intent::Leave).await.map(drop);
     match &left {
         Ok(()) => {
@@ -42,6 +50,27 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
         }
     }
     left
+}
+
+/// Stops Sentinel and the server without logging in. On this signal, a server writes its files as configured.
+async fn stop_by_signal(ctx: &Context) -> anyhow::Result<()> {
+    let Some(workload) = &ctx.workload else {
+        return Ok(());
+    };
+    for (service, stop) in [
+        (Service::Sentinel, Stop::surely(SMALL_STOP_LIMIT)),
+        (Service::Server, Stop::gently(SERVER_STOP_LIMIT)),
+    ] {
+        if workload
+            .status(service)
+            .await
+            .is_ok_and(ServiceStatus::is_running)
+        {
+            let stopped = workload.stop(service, stop).await;
+            stopped.with_context(|| format!("removal blocked: cannot stop {}", service.name()))?;
+        }
+    }
+    Ok(())
 }
 
 /// Handles `stop`.
@@ -80,7 +109,7 @@ async fn end_services(ctx: &mut Context) -> anyhow::Result<()> {
 ///
 /// When something that the charm installed cannot be removed.
 pub async fn remove(env: Environment, tools: HookTools) -> anyhow::Result<()> {
-    let address = observe::unit_address(&env, &tools).await.ok();
+    let address = observe::unit_address(&env, &tools, None).await.ok();
     Box::pin(end(env.clone(), tools)).await?;
     let left = install::undo(&env, address.as_deref()).await;
     left.context("cannot remove everything that the charm installed on this machine")

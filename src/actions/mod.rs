@@ -23,7 +23,6 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use serde_json::{Map, Value, json};
-use tracing::error;
 
 use crate::{
     context::Context,
@@ -31,7 +30,7 @@ use crate::{
     integrations::{kubernetes_services, valkey_client},
     observe, peer_tls,
 };
-use juju::{Environment, HookTools};
+use juju::{Environment, HookTools, hook_tools::LogLevel};
 use planner::{Intent, Observation};
 use workload::Backend as _;
 
@@ -49,8 +48,10 @@ pub async fn run(env: Environment, tools: HookTools, name: &str) -> anyhow::Resu
     let result = Box::pin(answer(env, tools.clone(), name)).await;
     if let Err(error) = &result {
         let why = format!("{error:#}");
-        error!(action = name, error = why, "Action failed");
         tools.action_fail(&why).await?;
+        // Not to stderr, which Juju shows next to the reason.
+        let line = format!("Action {name} failed: {why}");
+        tools.juju_log(LogLevel::Error, &line).await?;
     }
     Ok(())
 }

@@ -51,6 +51,13 @@ pub(super) async fn names_previous_primary(ctx: &Context, seen: &Observation) ->
     Some(known.get("hostname").is_some_and(|named| *named != primary))
 }
 
+/// Returns the host that this unit has published as the primary.
+pub(super) async fn published_host(ctx: &Context) -> Option<String> {
+    let relation = ctx.juju.redis_relations.first().filter(|_| ctx.is_open())?;
+    let mut known = ctx.tools.relation_get(relation, &ctx.env.unit).await.ok()?;
+    known.remove("hostname")
+}
+
 /// Publishes the address of the primary while the servers are open, and withdraws it otherwise.
 pub(super) async fn publish(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
     let (mut host, mut port) = (String::new(), String::new());

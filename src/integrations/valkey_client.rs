@@ -22,17 +22,18 @@ use super::{
 use crate::{
     apply::{self, PRIVATE},
     clients::{sentinel_client, server_client},
-    context::{Context, PEERS, REDIS, shown, unix_now},
+    context::{CLIENTS as ENDPOINT, Context, PEERS, REDIS, Relation, shown, unix_now},
     limits::{CLIENT_REQUESTS_MAX, CLIENT_USERS_MAX, GRANT_PAUSE, GRANT_TRIES},
     observe::{self, within_limit},
 };
 use juju::{
-    SecretId, ToolError,
+    Event, SecretId, ToolError,
     hook_tools::{SecretContent, SecretRead, SecretRef, SecretSpec},
 };
 use kubernetes::PodRole;
 use planner::{
     Intent, Observation, UnitName,
+    client_users::{self, Fate, View},
     peer_data::{ClientUser, Databag, EncryptedPassword, UnitState, changed_keys},
 };
 use valkey::{
@@ -41,9 +42,6 @@ use valkey::{
     limits::{SENTINEL_PORT, SENTINEL_TLS_PORT, SERVER_PORT, SERVER_TLS_PORT},
 };
 use workload::{Backend as _, PebbleWorkload};
-
-/// The endpoint in the charm's metadata.
-const ENDPOINT: &str = "valkey-client";
 
 /// Keys under which the interface without a version names the requested keys, most common first.
 const ALIASES: [&str; 7] = [
@@ -166,8 +164,8 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
     if !seen.leader || !ctx.juju.leads_still() || !ctx.juju.knows_client_users() {
         return Ok(());
     }
-    let mut troubles = Vec::new();
-    let kept = try_keep(ctx, seen, &mut troubles).await;
+    let (mut troubles, mut pending) = (Vec::new(), Vec::new());
+    let kept = try_keep(ctx, seen, &mut troubles, &mut pending).await;
     if let Err(error) = kept {
         if ctx.tools.was_deposed() {
             return Err(error);
@@ -180,6 +178,7 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
             "An application may be unable to use the servers"
         );
     }
+    troubles.extend(pending);
     ctx.clients_note = (!troubles.is_empty()).then(|| troubles.join("; "));
     Ok(())
 }
@@ -202,12 +201,7 @@ pub async fn names_previous_primary(ctx: &Context, seen: &Observation) -> Option
     if answers {
         let primary = Endpoints::of(ctx, seen)?.primary;
         for relation in ctx.tools.relation_ids(ENDPOINT).await.ok()? {
-            let own = &ctx.juju.application;
-            let bag = ctx.tools.relation_get_app(&relation, own).await.ok()?;
-            let list = bag.get("requests").map_or("", String::as_str);
-            let list: Value = serde_json::from_str(list).unwrap_or_default();
-            let flat = bag.get("endpoints").map(String::as_str);
-            let named = flat.or(list[0]["endpoints"].as_str());
+            let named = published_in(ctx, &relation).await.ok()?;
             if named.is_some_and(|named| named != primary) {
                 return Some(true);
             }
@@ -216,19 +210,42 @@ pub async fn names_previous_primary(ctx: &Context, seen: &Observation) -> Option
     redis_interface::names_previous_primary(ctx, seen).await
 }
 
+/// Returns the address and port of the primary in the answer on a relation.
+async fn published_in(ctx: &Context, relation: &str) -> Result<Option<String>, ToolError> {
+    let own = &ctx.juju.application;
+    let bag = ctx.tools.relation_get_app(relation, own).await?;
+    let list = bag.get("requests").map_or("", String::as_str);
+    let list: Value = serde_json::from_str(list).unwrap_or_default();
+    let flat = bag.get("endpoints").map(String::as_str);
+    Ok(flat.or(list[0]["endpoints"].as_str()).map(str::to_owned))
+}
+
+/// Returns the host that this unit has published as the primary, to the first application that has one.
+pub(crate) async fn published_host(ctx: &Context) -> Option<String> {
+    if ctx.juju.leads_still() && !ctx.juju.app_wanted.client_users.is_empty() {
+        for relation in ctx.tools.relation_ids(ENDPOINT).await.ok()? {
+            if let Ok(Some(named)) = published_in(ctx, &relation).await {
+                return host_in(&named);
+            }
+        }
+    }
+    redis_interface::published_host(ctx).await
+}
+
 // Earlier releases used this name.
 #[doc(hidden)]
 pub use self::names_previous_primary as names_former_primary;
 
-/// Updates the answers within an action.
-async fn answer_all(ctx: &Context, seen: &Observation) {
+/// Updates the answers outside of the usual order: within an action, or before the rest of a reconcile.
+pub(crate) async fn answer_all(ctx: &Context, seen: &Observation) {
     let Some(endpoints) = Endpoints::of(ctx, seen) else {
         return;
     };
     let answered = async {
-        let relations = ctx.tools.relation_ids(ENDPOINT).await?;
-        for mut client in requests(ctx, &relations, &mut Vec::new()).await {
-            answer(ctx, &mut client, &endpoints).await?;
+        if ctx.juju.leads_still() && ctx.juju.knows_client_users() {
+            for mut client in requests(ctx, &mut Vec::new()).await {
+                answer(ctx, &mut client, &endpoints).await?;
+            }
         }
         redis_interface::publish(ctx, seen).await
     };
@@ -240,20 +257,25 @@ async fn answer_all(ctx: &Context, seen: &Observation) {
     }
 }
 
+/// Adds what is wrong to `troubles`, and what only takes a few more hooks to `pending`.
 async fn try_keep(
     ctx: &mut Context,
     seen: &Observation,
     troubles: &mut Vec<String>,
+    pending: &mut Vec<String>,
 ) -> anyhow::Result<()> {
-    let relations = ctx.tools.relation_ids(ENDPOINT).await?;
-    let mut clients = requests(ctx, &relations, troubles).await;
-    end_users(ctx, &relations, &clients).await;
+    anyhow::ensure!(
+        ctx.juju.client_relations.is_some(),
+        "Juju does not list the relations"
+    );
+    let mut clients = requests(ctx, troubles).await;
+    end_users(ctx, &clients).await;
     // While no primary is certain, the clients keep the last one: it may come back.
     if Endpoints::of(ctx, seen).is_none() {
         return Ok(());
     }
     match tls::announce(ctx, seen).await {
-        Ok(pending) => troubles.extend(pending),
+        Ok(waits) => pending.extend(waits),
         Err(error) if ctx.tools.was_deposed() => return Err(error),
         Err(error) => troubles.push(shown(&format!("TLS of related applications: {error:#}"))),
     }
@@ -269,7 +291,7 @@ async fn try_keep(
             if client.is_outdated(users) {
                 // Clients notice a new secret only where there was none. The next hook creates it.
                 let application = &client.application;
-                troubles.push(format!("{application} gets a new user soon"));
+                pending.push(format!("{application} gets a new user soon"));
             } else {
                 begin_users(ctx, seen, client, troubles).await?;
                 // The answer must not be committed without the user.
@@ -281,11 +303,11 @@ async fn try_keep(
             troubles.push(shown(&format!("{}: {error}", client.relation)));
         }
     }
-    if !clients.is_empty() {
-        troubles.extend(other_space(ctx, ENDPOINT).await);
+    if let Some(client) = clients.first() {
+        troubles.extend(other_space(ctx, ENDPOINT, &client.relation).await);
     }
-    if ctx.is_open() {
-        troubles.extend(other_space(ctx, REDIS).await);
+    if let Some(relation) = ctx.juju.redis_relations.first().filter(|_| ctx.is_open()) {
+        troubles.extend(other_space(ctx, REDIS, relation).await);
     }
     Ok(())
 }
@@ -294,12 +316,12 @@ async fn try_keep(
 ///
 /// A Sentinel names only one address for each server, so clients get those of the peer relation in any case. They work
 /// if there is a route between the spaces, which the charm cannot know.
-async fn other_space(ctx: &Context, endpoint: &str) -> Option<String> {
+async fn other_space(ctx: &Context, endpoint: &str, relation: &str) -> Option<String> {
     // Pods have no spaces.
     if PebbleWorkload::is_possible() {
         return None;
     }
-    let network = ctx.tools.network_get(endpoint, None).await;
+    let network = ctx.tools.network_get(endpoint, Some(relation)).await;
     let network = network
         .inspect_err(|error| warn!(endpoint, %error, "Cannot check the space of an endpoint"))
         .ok()?;
@@ -318,80 +340,94 @@ async fn other_space(ctx: &Context, endpoint: &str) -> Option<String> {
 }
 
 /// Reads what the related applications ask for. Adds what cannot be read to `troubles`.
-async fn requests(ctx: &Context, relations: &[String], troubles: &mut Vec<String>) -> Vec<Client> {
-    let read = join_all(relations.iter().map(|relation| request(ctx, relation))).await;
+async fn requests(ctx: &Context, troubles: &mut Vec<String>) -> Vec<Client> {
+    let relations = || ctx.juju.client_relations.iter().flatten();
+    let read = join_all(relations().map(|(id, relation)| request(ctx, id, relation))).await;
     let mut clients = Vec::new();
-    for (relation, client) in relations.iter().zip(read) {
+    for ((id, _), client) in relations().zip(read) {
         match client {
             Ok(client) => clients.extend(client),
-            Err(error) => troubles.push(shown(&format!("{relation}: {error:#}"))),
+            Err(error) => troubles.push(shown(&format!("{id}: {error:#}"))),
         }
     }
     clients
 }
 
-async fn request(ctx: &Context, relation: &str) -> anyhow::Result<Option<Client>> {
-    let application = ctx.tools.relation_list_app(relation).await?;
-    let bag = ctx.tools.relation_get_app(relation, &application).await?;
+async fn request(ctx: &Context, id: &str, relation: &Relation) -> anyhow::Result<Option<Client>> {
+    let (application, bag) = match relation {
+        Relation::Open { application, bag } => (application, bag),
+        Relation::Unreadable(why) => anyhow::bail!("{why}"),
+        Relation::Broken | Relation::Gone => return Ok(None),
+    };
     let asked =
-        Asked::read(&bag).map_err(|why| anyhow::anyhow!("{application} gets no user: {why}"))?;
+        Asked::read(bag).map_err(|why| anyhow::anyhow!("{application} gets no user: {why}"))?;
     let Some(asked) = asked else {
         return Ok(None);
     };
     let own = &ctx.juju.application;
-    let answered = ctx.tools.relation_get_app(relation, own).await?;
+    let answered = ctx.tools.relation_get_app(id, own).await?;
     Ok(Some(Client {
-        relation: relation.to_owned(),
-        application,
+        relation: id.to_owned(),
+        application: application.clone(),
         asked,
         answered,
     }))
 }
 
-/// Deletes users that no application needs any more.
-///
-/// A user stays as long as an answer names its secret, so that no client reads a secret that is gone.
-async fn end_users(ctx: &mut Context, relations: &[String], clients: &[Client]) {
-    // A unit that joins does not see all relations yet, and one that is removed does not see them any more.
-    let sees_all = ctx.juju.mine.state == UnitState::Member && !ctx.juju.dying;
-    let related = ctx.juju.related.as_ref();
-    let related = related.map(|related| related.get(ENDPOINT).cloned().unwrap_or_default());
-    // The clearest sign, but another unit may have been the leader then.
-    let hook = ctx.env.dispatch_path.as_deref().unwrap_or_default();
-    let broken = ctx
-        .env
-        .relation
-        .as_ref()
-        .map(|relation| relation.id.clone());
-    let broken = broken.filter(|_| sees_all && hook.ends_with("-relation-broken"));
-    let is_needed = |name: &String, user: &ClientUser| {
-        if broken.as_ref() == Some(&user.relation) {
-            return false;
+/// Returns what the planner has to know about the relation of the user `name`.
+fn relation_of(
+    ctx: &Context,
+    clients: &[Client],
+    name: &str,
+    user: &ClientUser,
+) -> client_users::Relation {
+    if let Some(client) = clients.iter().find(|it| it.relation == user.relation) {
+        let mut requests = client.asked.requests().iter();
+        let mut answers = client.answered.values();
+        // No client may read a secret that is gone.
+        let names_user = requests.any(|request| client.user(request) == name)
+            || answers.any(|text| text.contains(bare(&user.secret)));
+        return client_users::Relation::Open { names_user };
+    }
+    let relations = ctx.juju.client_relations.as_ref();
+    match relations.and_then(|relations| relations.get(&user.relation)) {
+        Some(Relation::Open { .. } | Relation::Unreadable(_)) => client_users::Relation::Unreadable,
+        Some(Relation::Broken) => client_users::Relation::Broken,
+        Some(Relation::Gone) => client_users::Relation::Gone,
+        None => {
+            let again = clients.iter().any(|it| it.application == user.application);
+            let names = |all: &BTreeMap<String, BTreeSet<String>>| {
+                all.get(ENDPOINT)
+                    .is_some_and(|it| it.contains(&user.application))
+            };
+            let related = ctx.juju.related.as_ref().is_none_or(names);
+            let is_proof = !again && !user.application.starts_with("remote-");
+            let related = is_proof.then_some(related);
+            client_users::Relation::Unlisted { related }
         }
-        if relations.contains(&user.relation) {
-            // What cannot be read at the moment stays as it is.
-            let mut same = clients.iter().filter(|it| it.relation == user.relation);
-            return same.next().is_none_or(|client| {
-                let mut requests = client.asked.requests().iter();
-                let mut answers = client.answered.values();
-                requests.any(|request| client.user(request) == *name)
-                    || answers.any(|text| text.contains(bare(&user.secret)))
-            });
-        }
-        // Juju does not name applications of other models here, nor tell two relations with the same one apart. But it runs
-        // this hook only if no other one is due.
-        let idle = hook.ends_with("update-status");
-        let again = clients.iter().any(|it| it.application == user.application);
-        if again || user.application.starts_with("remote-") {
-            return !sees_all || !idle;
-        }
-        let related = related.as_ref();
-        !sees_all || related.is_none_or(|related| related.contains(&user.application))
-    };
+    }
+}
+
+fn view(ctx: &Context) -> View {
+    if ctx.juju.dying {
+        View::Leaving
+    } else if ctx.juju.mine.state != UnitState::Member {
+        View::Joining
+    } else if ctx.env.event() == Event::UpdateStatus {
+        // Juju runs this hook only if no other one is due.
+        View::Complete
+    } else {
+        View::Member
+    }
+}
+
+/// Deletes the users that have ended, and their secrets.
+async fn end_users(ctx: &mut Context, clients: &[Client]) {
     let mut users = std::mem::take(&mut ctx.juju.app_wanted.client_users);
     while let Some((name, user)) = users.pop_first() {
-        if is_needed(&name, &user) {
-            ctx.clients_ending |= sees_all && !relations.contains(&user.relation);
+        let fate = client_users::fate(relation_of(ctx, clients, &name, &user), view(ctx));
+        if fate != Fate::Ends {
+            ctx.clients_ending |= fate == Fate::InDoubt;
             ctx.juju.app_wanted.client_users.insert(name, user);
             continue;
         }
@@ -735,13 +771,17 @@ async fn answer(
 }
 
 /// Returns the host at which clients find the primary; `None` if no primary is certain.
-pub(super) fn primary_host(ctx: &Context, seen: &Observation) -> Option<String> {
+pub(crate) fn primary_host(ctx: &Context, seen: &Observation) -> Option<String> {
     if !seen.leader {
         // Only the leader knows whether Kubernetes has the Services.
         return seen.host_of(&certain_primary(seen)?).map(str::to_owned);
     }
-    let primary = Endpoints::of(ctx, seen)?.primary;
-    let (host, _) = primary.rsplit_once(':')?;
+    host_in(&Endpoints::of(ctx, seen)?.primary)
+}
+
+/// Returns the host in the result of [`at`].
+fn host_in(address: &str) -> Option<String> {
+    let (host, _) = address.rsplit_once(':')?;
     Some(host.trim_matches(['[', ']']).to_owned())
 }
 

@@ -1,6 +1,6 @@
 //! Observes all servers and Sentinels in parallel. A dead one delays the observation by its time limit at most.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join, join_all};
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ use super::machine;
 /// Observes everything that may change during a hook. Repeats this if units have a new address since the databags were
 /// read.
 pub async fn observe(ctx: &Context, intent: Intent) -> Observation {
-    let seen = ask(ctx, intent.clone(), &ctx.juju.peers).await;
+    let seen = ask(ctx, intent.clone(), &ctx.juju.peers, &BTreeSet::new()).await;
     let mut moved = Vec::new();
     for (unit, host) in seen.moved() {
         if has_logged_in(ctx, &seen, &host).await {
@@ -49,7 +49,16 @@ pub async fn observe(ctx: &Context, intent: Intent) -> Observation {
             known.data.address = Some(host);
         }
     }
-    ask(ctx, intent, &peers).await
+    ask(ctx, intent, &peers, &BTreeSet::new()).await
+}
+
+/// Observes without asking the other units at the hosts in `skipped`. They count as not answering.
+pub(crate) async fn observe_without(
+    ctx: &Context,
+    intent: Intent,
+    skipped: &BTreeSet<String>,
+) -> Observation {
+    ask(ctx, intent, &ctx.juju.peers, skipped).await
 }
 
 /// Returns whether a Sentinel at `host` has logged in to that of a known unit.
@@ -77,7 +86,12 @@ async fn has_logged_in(ctx: &Context, seen: &Observation, host: &str) -> bool {
 }
 
 /// Observes all units, at the addresses in `peers`.
-async fn ask(ctx: &Context, intent: Intent, peers: &BTreeMap<UnitName, Unit>) -> Observation {
+async fn ask(
+    ctx: &Context,
+    intent: Intent,
+    peers: &BTreeMap<UnitName, Unit>,
+    skipped: &BTreeSet<String>,
+) -> Observation {
     let juju = &ctx.juju;
     let mut units = peers.clone();
     units.insert(
@@ -97,6 +111,7 @@ async fn ask(ctx: &Context, intent: Intent, peers: &BTreeMap<UnitName, Unit>) ->
             };
             Some((unit.clone(), host?))
         })
+        .filter(|(unit, host)| *unit == juju.me || !skipped.contains(host))
         .collect();
     let mut known: BTreeMap<String, bool> = hosts
         .iter()

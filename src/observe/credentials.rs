@@ -9,11 +9,11 @@ use juju::{
     SecretId,
     hook_tools::{SecretContent, SecretRead, SecretRef},
 };
-use planner::{observation::Users, rotation::Phase};
+use planner::{observation::Users, peer_data::UnitState, rotation::Phase};
 use valkey::{Credentials, InternalUser, Password, UsersSecret};
 use workload::Backend as _;
 
-use super::declared_users;
+use super::{declared_users, machine};
 
 /// Why the secret that an option names cannot be used. The user of the charm has to fix it.
 #[derive(Debug, thiserror::Error)]
@@ -34,11 +34,38 @@ pub(super) async fn read(ctx: &mut Context) {
             Err(error) => ctx.juju.users = Users::Unreadable(format!("{error:#}")),
         }
     }
+    // A unit that had passwords had the peer relation, and loses it only when it is removed. Juju may say so later.
+    if ctx.juju.relation.is_none() && read_watch_file(ctx).await.is_some() {
+        ctx.juju.dying = true;
+    }
     if ctx.credentials.is_none() && ctx.juju.leader && ctx.juju.app.deployment_id.is_some() {
         recover(ctx, named.as_deref()).await;
     }
     find_requested(ctx).await;
     declared_users::read(ctx).await;
+}
+
+/// Takes from the unit's own files what it needs to stop in order, and what Juju does not give it any more.
+///
+/// When an application is removed, its peer relation and its secrets can go before its units do.
+pub(crate) async fn rely_on_own_files(ctx: &mut Context) {
+    if ctx.credentials.is_some() {
+        return;
+    }
+    let (Some(workload), Some(credentials)) = (ctx.workload.clone(), read_watch_file(ctx).await)
+    else {
+        return;
+    };
+    ctx.credentials = Some(credentials);
+    ctx.juju.users = Users::Ready;
+    if ctx.juju.relation.is_none()
+        && let Some(identity) = machine::identity(&workload).await
+        && identity.unit == ctx.juju.me
+    {
+        // With these, the final position is recorded next to the data, for whoever uses the storage next.
+        ctx.juju.app.deployment_id = Some(identity.deployment_id);
+        ctx.juju.mine.state = UnitState::Member;
+    }
 }
 
 fn use_secret(ctx: &mut Context, secret: UsersSecret) {
@@ -78,6 +105,8 @@ async fn recover(ctx: &mut Context, named: Option<&str>) {
                 use_secret(ctx, secret);
             }
         }
+        // Juju deletes the secrets of an application that it removes. A new one is left to a leader that stays.
+        Err(error) if error.not_found() && ctx.juju.dying => {}
         Err(error) if error.not_found() => {
             // Running processes continue with the passwords that they know. New ones would lock them out.
             if let Some(credentials) = read_watch_file(ctx).await {

@@ -12,7 +12,9 @@ use crate::{
     limits::{GOAL_STATE_TRIES, POLL_MAX},
 };
 use juju::{
-    Databag, Environment, HookTools, ToolError, UnitName as JujuUnit, hook_tools::GoalState, pod,
+    Databag, Environment, HookTools, ToolError, UnitName as JujuUnit,
+    hook_tools::{GoalState, GoalStatus},
+    pod,
 };
 use planner::{
     UnitName,
@@ -22,7 +24,7 @@ use planner::{
 };
 use workload::PebbleWorkload;
 
-use super::{credentials, damaged_databags, machine};
+use super::{credentials, damaged_databags, machine, relations};
 
 /// Converts a unit name from Juju's type to the planner's.
 fn name(unit: &JujuUnit) -> UnitName {
@@ -50,13 +52,15 @@ async fn leadership(tools: &HookTools) -> anyhow::Result<bool> {
 pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context> {
     let me = env.unit.clone();
     let leader_asked = Instant::now();
-    let relation = async {
+    let relation = Box::pin(async {
         let ids = tools
             .relation_ids(PEERS)
             .await
             .context("cannot find the peer relation")?;
-        anyhow::Ok(ids.into_iter().next())
-    };
+        let relation = ids.into_iter().next();
+        let address = unit_address(&env, &tools, relation.as_deref()).await?;
+        anyhow::Ok((relation, address))
+    });
     let storage = storage_location(&tools);
     let leader = leadership(&tools);
     let status = async { drop(tools.status_get().await) };
@@ -71,19 +75,18 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
         ids.context("cannot list the relations")
     };
     let goal = Box::pin(goal_state(&tools));
-    let address = Box::pin(unit_address(&env, &tools));
-    let (relation, leader, config, redis_relations, goal, address, location, ()) = tokio::join!(
+
+    let (relation, leader, config, redis_relations, goal, location, ()) = tokio::join!(
         relation,
         leader,
         config,
         redis_relations,
         goal,
-        address,
         storage,
         status
     );
-    let relation = relation?;
-    let address = address?;
+    let (relation, address) = relation?;
+    let redis_relations = redis_relations?;
     let config = config?;
     let related = goal.as_ref().ok().map(|goal| {
         let relations = goal.relations.iter();
@@ -91,7 +94,7 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
             .map(|(endpoint, others)| (endpoint.clone(), others.keys().cloned().collect()))
             .collect()
     });
-    let bags = read_bags(&tools, relation.as_deref(), &me, goal).await?;
+    let (relation, bags) = read_peers(&tools, relation, &me, goal).await?;
     let attached = location?;
     // Keep the last known storage if none is attached, because other units may have to wait for it.
     // The storage of a pod always returns with the pod's number and cannot be attached to another unit.
@@ -109,7 +112,8 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
         leader: leader? && bags.complete,
         leader_asked,
         config,
-        redis_relations: redis_relations?,
+        client_relations: None,
+        redis_relations: Vec::new(),
         storage: if attached.is_some() {
             Storage::Ready
         } else {
@@ -142,6 +146,7 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
     let mut ctx = Context::new(env, tools, juju);
     machine::open(&mut ctx).await;
     damaged_databags::repair(&mut ctx, &bags.own_problems, &bags.app_problems).await;
+    Box::pin(relations::read(&mut ctx, redis_relations)).await;
     ctx.juju.mine.foreign = machine::foreign(&ctx).await;
     credentials::read(&mut ctx).await;
     Ok(ctx)
@@ -150,18 +155,28 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
 /// Returns the address at which the other units reach this one: the address of its binding, or the DNS name of its pod.
 ///
 /// A pod gets a new address each time it is created, and the ingress address that Juju reports is shared by all units.
+///
+/// `peers` is the id of the peer relation. Without one, Juju takes the relation of the hook, which may be gone.
 #[allow(clippy::disallowed_methods, reason = "a file of the container's own")]
-pub(crate) async fn unit_address(env: &Environment, tools: &HookTools) -> anyhow::Result<String> {
+pub(crate) async fn unit_address(
+    env: &Environment,
+    tools: &HookTools,
+    peers: Option<&str>,
+) -> anyhow::Result<String> {
     if PebbleWorkload::is_possible() {
         let resolv_conf = tokio::fs::read_to_string(pod::RESOLV_CONF)
             .await
             .unwrap_or_default();
         return Ok(pod::pod_name(&env.unit, &env.model_name, &resolv_conf));
     }
-    let network = tools
-        .network_get(PEERS, None)
-        .await
-        .context("cannot find the unit's address")?;
+    let network = match tools.network_get(PEERS, peers).await {
+        // This unit has no peers that would have to reach it.
+        Err(error) if error.relation_gone() => {
+            let address = tools.private_address().await;
+            return address.context("cannot find the unit's address");
+        }
+        network => network.context("cannot find the unit's address")?,
+    };
     network
         .bind_address()
         .or_else(|| network.ingress_address())
@@ -270,18 +285,42 @@ struct Bags {
     app_problems: Vec<Malformed>,
 }
 
+/// Reads the databags of the peer relation. Returns its id only if it still exists.
+async fn read_peers(
+    tools: &HookTools,
+    relation: Option<String>,
+    me: &JujuUnit,
+    goal: Result<GoalState, ToolError>,
+) -> anyhow::Result<(Option<String>, Bags)> {
+    let own = goal.as_ref().ok().map(|goal| goal.units.get(me));
+    let without_peers = Bags {
+        complete: true,
+        dying: own.flatten().is_some_and(GoalStatus::is_dying),
+        ..Bags::default()
+    };
+    let stays = own.flatten().is_some() && !without_peers.dying;
+    let Some(id) = &relation else {
+        return Ok((None, without_peers));
+    };
+    match read_bags(tools, id, me, goal).await {
+        Ok(bags) => Ok((relation, bags)),
+        // Only a forced removal of the application takes the relation from a unit that has not left it.
+        Err(error) => {
+            let own = tools.relation_get_app(id, me.application()).await;
+            if stays || !own.is_err_and(|error| error.relation_gone()) {
+                return Err(error);
+            }
+            Ok((None, without_peers))
+        }
+    }
+}
+
 async fn read_bags(
     tools: &HookTools,
-    relation: Option<&str>,
+    relation: &str,
     me: &JujuUnit,
     goal: Result<GoalState, ToolError>,
 ) -> anyhow::Result<Bags> {
-    let Some(relation) = relation else {
-        return Ok(Bags {
-            complete: true,
-            ..Bags::default()
-        });
-    };
     let complete = goal.is_ok();
     let goal: BTreeMap<JujuUnit, bool> = match goal {
         Ok(goal) => goal

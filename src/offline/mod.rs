@@ -160,6 +160,7 @@ impl Known {
             peers: self.peers,
             malformed: Vec::new(),
             related: None,
+            client_relations: None,
             storage: Storage::Ready,
             location: Some(self.storage),
             address: self.address,

@@ -25,7 +25,7 @@ fn password_in_secret(model: &Model, user: &str) -> String {
 }
 
 /// Replaces a hook tool of a unit with a shell script. Returns the paths of the script and of the real tool.
-fn replace_tool(model: &Model, unit: &str, name: &str, script: &str) -> (PathBuf, PathBuf) {
+pub fn replace_tool(model: &Model, unit: &str, name: &str, script: &str) -> (PathBuf, PathBuf) {
     let tools = format!("tools/unit-{}", unit.replace('/', "-"));
     let tool = model.state().join(tools).join(name);
     let (real, fresh) = (tool.with_extension("real"), tool.with_extension("new"));
@@ -60,7 +60,7 @@ fn a_hook_tool_that_fails_once_leaves_one_secret_with_a_valid_password() {
 }
 
 /// Waits until all servers and Sentinels accept the logins, or refuse them.
-fn wait_until(model: &Model, logins: &[&Given], accepted: bool) {
+pub fn wait_until(model: &Model, logins: &[&Given], accepted: bool) {
     let ports = [SERVER_PORT, SENTINEL_PORT];
     let logins: Vec<[&str; 2]> = logins.iter().map(|it| [&*it.user, &*it.password]).collect();
     logins::wait(model, A_UNIT, &ports, &logins, accepted);

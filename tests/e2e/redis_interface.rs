@@ -42,7 +42,7 @@ fn wait_for_address(model: &Model, address: Option<IpAddr>) {
 }
 
 /// Waits until all servers serve clients without a password, or none does. No Sentinel ever does.
-fn wait_until_open(model: &Model, open: bool) {
+pub fn wait_until_open(model: &Model, open: bool) {
     model.wait_until(
         &format!("the servers need no password: {open}"),
         A_UNIT * 2,
@@ -88,7 +88,7 @@ fn old_applications_need_no_password_while_the_option_allows_it() {
     wait_until_open(&model, false);
 
     model.configure(&[(OPTION, "true")]);
-    let first = model.settled(3, A_UNIT).primary;
+    let first = crate::publisher::wait_for_separate_roles(&model);
     wait_for_address(&model, Some(first.address));
     wait_until_open(&model, true);
     let mut forum = anonymous(first.address, SERVER_PORT);

@@ -64,6 +64,7 @@ fn app(app: App) -> AppData {
         client_users: BTreeMap::new(),
         declared_users: BTreeMap::new(),
         tls: None,
+        publisher: None,
     }
 }
 

@@ -296,6 +296,7 @@ fn app_data() -> impl Strategy<Value = AppData> {
                     client_users,
                     declared_users,
                     tls,
+                    publisher: None,
                 }
             },
         )

@@ -253,6 +253,7 @@ pub fn seen(text: &str) -> Observation {
         client_users: BTreeMap::new(),
         declared_users: BTreeMap::new(),
         tls: None,
+        publisher: None,
     };
     let mut observation = Observation {
         me: unit(me),

@@ -14,6 +14,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod client_users;
 pub mod data_source;
 #[cfg(feature = "simulation")]
 pub mod decorated;
@@ -34,6 +35,7 @@ pub mod numbers;
 pub mod observation;
 pub mod peer_data;
 mod peer_values;
+pub mod placement;
 mod reason;
 pub mod refresh;
 pub mod rotation;

@@ -46,6 +46,9 @@ pub struct AppData {
     /// What the application needs for TLS, once it was switched on.
     #[serde(default)]
     pub tls: Option<Tls>,
+    /// The leader, while related applications depend on it for the primary's address. It should not be the primary.
+    #[serde(default)]
+    pub publisher: Option<UnitName>,
 }
 
 /// A user that option `users` declares.
@@ -410,6 +413,7 @@ impl AppData {
             client_users: reader.json("client-users").unwrap_or_default(),
             declared_users: reader.json("declared-users").unwrap_or_default(),
             tls: reader.json("tls"),
+            publisher: reader.json("publisher"),
         };
         (data, reader.malformed)
     }
@@ -428,6 +432,7 @@ impl AppData {
             client_users,
             declared_users,
             tls,
+            publisher,
         } = self;
         let mut bag = Databag::new();
         put_text(&mut bag, "deployment-id", deployment_id.as_deref());
@@ -442,6 +447,7 @@ impl AppData {
         let declared_users = Some(declared_users).filter(|users| !users.is_empty());
         put_json(&mut bag, "declared-users", declared_users);
         put_json(&mut bag, "tls", tls.as_ref());
+        put_json(&mut bag, "publisher", publisher.as_ref());
         bag
     }
 }
@@ -584,6 +590,7 @@ mod tests {
                     passwords: vec!["00".repeat(32)],
                 },
             )]),
+            publisher: Some(UnitName::new("valkey/0")),
             tls: Some(Tls {
                 authority: "-----BEGIN CERTIFICATE-----\n".to_owned(),
                 secret: "secret:3".to_owned(),

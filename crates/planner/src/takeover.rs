@@ -12,15 +12,15 @@ use crate::limits::TARGET_SILENCE_MAX_S;
 impl Observation {
     /// Returns the best unit to take over from the primary `from` without losing a write.
     ///
-    /// In this order: a unit that leaves no older replica behind, one that can take over at once, the one with the most
-    /// data.
+    /// In this order: a unit that leaves no older replica behind, one that can take over at once, one that related
+    /// applications do not depend on (see [`crate::placement`]), the one with the most data.
     ///
     /// # Errors
     ///
     /// Why no unit can take over, as text for people.
     pub fn takeover_target(&self, from: &UnitName) -> Result<UnitName, String> {
         let mut obstacles = Vec::new();
-        let mut best: Option<((bool, bool, u64), UnitName)> = None;
+        let mut best: Option<((bool, bool, bool, u64), UnitName)> = None;
         for unit in self
             .effective_members()
             .into_iter()
@@ -33,6 +33,7 @@ impl Observation {
                     let rank = (
                         compatible,
                         self.follows_closely(&unit, from).is_ok(),
+                        self.app_wanted.publisher.as_ref() != Some(&unit),
                         offset,
                     );
                     if best.as_ref().is_none_or(|(highest, _)| rank > *highest) {

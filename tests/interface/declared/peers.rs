@@ -67,6 +67,7 @@ fn peer_databags_are_written_as_they_are_read() {
             }},
             "declared-users": {"USER": {"role": "read-write", "keys": "shop:*", "passwords": ["00"]}},
             "tls": {"authority": "a", "secret": "secret:4", "others": "b", "announced": "c", "members": true},
+            "publisher": "valkey/0",
         }),
     );
     let (data, malformed) = AppData::from_databag(&application);

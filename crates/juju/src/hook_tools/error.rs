@@ -129,6 +129,24 @@ impl ToolError {
         self.stderr_contains(&["not found"])
     }
 
+    /// Returns whether the relation that a tool was asked about does not exist any more.
+    ///
+    /// Juju often reports that as a lack of permission. So this is only for questions that every unit may ask, and not,
+    /// for instance, for the databag of the own application in a relation with another one.
+    #[must_use]
+    pub fn relation_gone(&self) -> bool {
+        let Self::Failed { stderr, .. } = self else {
+            return false;
+        };
+        let names_relation = |part: &str| {
+            let subject = part.split_once(" not found").map(|(subject, _)| subject);
+            let name = subject.and_then(|subject| subject.strip_prefix("relation"));
+            // Nothing, a number or a quoted key follows. Other words name a part of the relation.
+            name.is_some_and(|name| !name.trim_start().starts_with(char::is_alphabetic))
+        };
+        self.permission_denied() || stderr.split(": ").any(names_relation)
+    }
+
     /// Returns whether Juju denies access, for instance to a secret that was not granted.
     #[must_use]
     pub fn permission_denied(&self) -> bool {
@@ -170,6 +188,36 @@ impl ToolError {
                 texts.iter().any(|text| stderr.contains(text))
             }
             _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_relation_that_is_gone_differs_from_one_that_cannot_be_read_now() {
+        for (stderr, gone) in [
+            ("getting regular relation by key: relation not found", true),
+            (
+                "invalid value \"db:7\" for flag -r: relation not found",
+                true,
+            ),
+            ("relation 7 not found (not found)", true),
+            ("relation \"a:db b:db\" not found", true),
+            ("permission denied (unauthorized access)", true),
+            ("relation unit not found", false),
+            ("settings for unit \"a/0\" in relation 7 not found", false),
+            ("subnet not found", false),
+            ("connection is shut down", false),
+        ] {
+            let error = ToolError::Failed {
+                tool: "relation-get",
+                status: ExitStatus::default(),
+                stderr: stderr.to_owned(),
+            };
+            assert_eq!(error.relation_gone(), gone, "{stderr}");
         }
     }
 }

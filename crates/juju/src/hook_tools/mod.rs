@@ -12,6 +12,7 @@ mod storage;
 mod unit;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -54,6 +55,8 @@ struct Inner {
     deposed: AtomicBool,
     /// The statuses that Juju currently shows, if known.
     shown: Mutex<Statuses>,
+    /// Answers of `relation-ids` that the charm has set, by endpoint.
+    pinned: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 /// The last known statuses.
@@ -96,6 +99,7 @@ impl HookTools {
                 calls: AtomicU64::new(0),
                 deposed: AtomicBool::new(false),
                 shown: Mutex::default(),
+                pinned: Mutex::default(),
             }),
         }
     }

@@ -1,5 +1,7 @@
 //! Hook tools for relations and their databags.
 
+use std::sync::PoisonError;
+
 use super::{HookTools, ToolError};
 use crate::databag::Databag;
 use crate::names::UnitName;
@@ -11,8 +13,32 @@ impl HookTools {
     ///
     /// [`ToolError`] if the tool fails.
     pub async fn relation_ids(&self, endpoint: &str) -> Result<Vec<String>, ToolError> {
+        if let Some(ids) = self.pinned_relation_ids(endpoint) {
+            return Ok(ids);
+        }
         self.json("relation-ids", &["--format=json", endpoint])
             .await
+    }
+
+    /// Makes [`HookTools::relation_ids`] answer with `ids` from now on, without a call.
+    ///
+    /// Juju also lists relations that have ended. A charm that has sorted them out once need not expect them anywhere else.
+    pub fn pin_relation_ids(&self, endpoint: &str, ids: Vec<String>) {
+        let mut pinned = self
+            .inner
+            .pinned
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        pinned.insert(endpoint.to_owned(), ids);
+    }
+
+    fn pinned_relation_ids(&self, endpoint: &str) -> Option<Vec<String>> {
+        let pinned = self
+            .inner
+            .pinned
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        pinned.get(endpoint).cloned()
     }
 
     /// Lists the remote units that have joined a relation.

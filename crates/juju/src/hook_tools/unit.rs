@@ -163,6 +163,16 @@ impl HookTools {
         self.json("network-get", &args).await
     }
 
+    /// Returns the unit's address in the default space. Unlike `network-get`, this depends on no relation.
+    ///
+    /// # Errors
+    ///
+    /// [`ToolError`] if the tool fails.
+    pub async fn private_address(&self) -> Result<String, ToolError> {
+        self.json("unit-get", &["--format=json", "private-address"])
+            .await
+    }
+
     /// Opens ports in the cloud's firewall. Takes effect when the hook succeeds.
     ///
     /// # Errors
