@@ -7,6 +7,7 @@ mod catalog;
 pub mod limits;
 mod location;
 mod policy;
+mod ranges;
 mod store;
 
 pub use catalog::{Backup, Catalog, Checksum, Drill, Facts, Log, Moment, Occasion, parse_id};

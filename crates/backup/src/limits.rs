@@ -17,11 +17,24 @@ pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Time for one request: a part at 70 kB/s, or the assembly of a large upload.
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long a failed request is repeated. A server ends its snapshot if nobody reads it for 30 s.
+/// How long a failed request is repeated while an action or a status waits for the answer.
 pub const RETRY_LIMIT: Duration = Duration::from_secs(15);
 
-/// How often a failed request is repeated.
-pub const RETRIES: usize = 6;
+/// How long a failed request is repeated in the middle of a backup or restore: longer than a store takes to restart, and
+/// than one request may hang.
+pub const OUTAGE_LIMIT: Duration = Duration::from_secs(150);
+
+/// How often a failed request is repeated: so often that the limits of time end it, even with the shortest pauses.
+pub const RETRIES: usize = 750;
+
+/// Shortest pause before a request is repeated. The pauses grow at random.
+pub const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
+
+/// Longest pause before a request is repeated.
+pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// Time between two changes of one object that Google accepts.
+pub const CHANGE_SPACING: Duration = Duration::from_secs(1);
 
 /// Time to list a folder with all its pages. A hundred thousand objects take S3 about half a minute.
 pub const LIST_LIMIT: Duration = Duration::from_secs(120);

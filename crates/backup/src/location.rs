@@ -42,6 +42,9 @@ pub struct Location {
     /// The access key of S3, or the storage account of Azure.
     pub(crate) account: String,
     pub(crate) secret: String,
+    /// The token that belongs to a temporary key of S3.
+    #[serde(default)]
+    pub(crate) token: Option<String>,
     /// Certificates to trust in addition to the system's, in PEM format.
     pub(crate) authorities: String,
     pub(crate) storage_class: Option<String>,
@@ -84,7 +87,7 @@ impl Location {
         };
         let mut secret = needed("secret-key")?.to_owned();
         let region = given("region").map_or(Ok(REGION_DEFAULT), |_| word("region"))?;
-        let mut endpoint = given("endpoint").map(|it| it.trim_end_matches('/'));
+        let mut endpoint = given("endpoint").map(|it| it.trim_end_matches('/').to_owned());
         let mut host_style = false;
         let (bucket, account, usual) = match provider {
             Provider::S3 => {
@@ -103,11 +106,11 @@ impl Location {
                 )
             }
             Provider::Azure => {
-                // The integrator also publishes addresses for Hadoop, which only repeat container and account.
-                endpoint = endpoint.filter(|it| !it.starts_with("wasb") && !it.starts_with("abfs"));
-                let account = word("storage-account")?;
+                let (account, container) = (word("storage-account")?, word("container")?);
+                let is_plain = given("connection-protocol") == Some("http");
+                endpoint = endpoint.map(|it| blob_service(&it, account, container, is_plain));
                 (
-                    word("container")?,
+                    container,
                     account,
                     format!("{account}.blob.core.windows.net"),
                 )
@@ -117,10 +120,19 @@ impl Location {
                 (word("bucket")?, "", "storage.googleapis.com".to_owned())
             }
         };
-        if !account.chars().all(|it| it.is_ascii_graphic()) {
-            return Err("`access-key` may contain only printable ASCII characters".to_owned());
+        let token = given("session-token").filter(|_| provider == Provider::S3);
+        // These become parts of headers.
+        for (name, value) in [
+            ("access-key", account),
+            ("session-token", token.unwrap_or_default()),
+        ] {
+            if !value.chars().all(|it| it.is_ascii_graphic()) {
+                return Err(format!(
+                    "`{name}` may contain only printable ASCII characters"
+                ));
+            }
         }
-        let endpoint = url(endpoint.unwrap_or(&usual), host_style.then_some(bucket))
+        let endpoint = url(&endpoint.unwrap_or(usual), host_style.then_some(bucket))
             .ok_or("`endpoint` must be a URL such as https://s3.example.com")?;
         let proxy = if endpoint.starts_with("https:") {
             proxies.https
@@ -140,6 +152,7 @@ impl Location {
             region: region.to_owned(),
             account: account.to_owned(),
             secret,
+            token: token.map(str::to_owned),
             authorities: serde_json::from_str::<Vec<String>>(chain)
                 .map_or_else(|_| plain(chain), |list| list.join("\n")),
             storage_class: given("storage-class")
@@ -181,6 +194,33 @@ fn plain(text: &str) -> String {
     decoded
         .and_then(|it| String::from_utf8(it).ok())
         .unwrap_or_else(|| text.to_owned())
+}
+
+/// Reduces an address in Azure to that of the account's service for blobs, in whichever cloud that is.
+///
+/// The address may name the container in its path or, as for Hadoop, before the host. It may be that of the service for
+/// data lakes, whose files are blobs as well.
+fn blob_service(given: &str, account: &str, container: &str, is_plain: bool) -> String {
+    let usual = if is_plain { "http" } else { "https" };
+    let (scheme, rest) = given.split_once("://").unwrap_or((usual, given));
+    let rest = rest.strip_prefix(&format!("{container}@")).unwrap_or(rest);
+    let mut parts = rest.split('/').peekable();
+    let host = parts
+        .next()
+        .unwrap_or_default()
+        .replacen(".dfs.", ".blob.", 1);
+    let scheme = match scheme.to_ascii_lowercase().as_str() {
+        // Azure itself has TLS everywhere, and usually demands it. An emulator has a port of its own.
+        "wasb" | "abfs" if host.contains(':') => "http".to_owned(),
+        "wasb" | "abfs" | "wasbs" | "abfss" => "https".to_owned(),
+        other => other.to_owned(),
+    };
+    // An emulator has the account in its path, and a container may have the same name.
+    let in_path = parts.next_if(|it| *it == account && !host.starts_with(&format!("{account}.")));
+    let path = in_path
+        .into_iter()
+        .chain(parts.take_while(|it| *it != container));
+    path.fold(format!("{scheme}://{host}"), |url, part| url + "/" + part)
 }
 
 /// Completes and checks the URL of a service. The library panics at some that it cannot parse.
@@ -227,6 +267,32 @@ mod tests {
                 Azure,
                 "storage-account=a container=c endpoint=abfss://c@a.dfs.core.windows.net/",
                 "https://a.blob.core.windows.net/c/model/app",
+            ),
+            (S3, "session-token=a\nb", "`session-token` may contain only"),
+            (
+                Azure,
+                "storage-account=a container=c endpoint=https://a.blob.core.windows.net/c/",
+                "https://a.blob.core.windows.net/c/model/app",
+            ),
+            (
+                Azure,
+                "storage-account=a container=c endpoint=wasb://c@a.blob.core.chinacloudapi.cn/",
+                "https://a.blob.core.chinacloudapi.cn/c/model/app",
+            ),
+            (
+                Azure,
+                "storage-account=a container=a endpoint=https://a.dfs.core.usgovcloudapi.net/a/x",
+                "https://a.blob.core.usgovcloudapi.net/a/model/app",
+            ),
+            (
+                Azure,
+                "storage-account=a container=a endpoint=h:1/a connection-protocol=http",
+                "http://h:1/a/a/model/app",
+            ),
+            (
+                Azure,
+                "storage-account=a container=c endpoint=http://h:1/a/c",
+                "http://h:1/a/c/model/app",
             ),
             (Gcs, "", "https://storage.googleapis.com/b/model/app"),
         ] {

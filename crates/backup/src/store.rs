@@ -1,13 +1,19 @@
-//! Reads and writes the objects of one folder. Every request has a time limit and is repeated a few times.
+//! Reads and writes the objects of one folder. Every request has a time limit and is repeated for a while.
 
-use std::{error::Error, ops::Range, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    error::Error,
+    ops::Range,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::{
-    Attribute, Certificate, ClientOptions, GetOptions, ObjectMeta, ObjectStore,
-    ObjectStoreExt as _, PutMode, PutMultipartOptions, RetryConfig,
-    aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential},
+    Attribute, BackoffConfig, Certificate, ClientOptions, GetOptions, MultipartUpload, ObjectMeta,
+    ObjectStore, ObjectStoreExt as _, PutMode, PutMultipartOptions, RetryConfig,
+    aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential, Checksum},
     azure::MicrosoftAzureBuilder,
     client::{HttpConnector as _, ReqwestConnector},
     gcp::GoogleCloudStorageBuilder,
@@ -15,14 +21,20 @@ use object_store::{
     path::Path,
 };
 use serde::Serialize;
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{
+    sync::Mutex,
+    task::JoinSet,
+    time::{Instant, sleep_until, timeout},
+};
 
 use crate::{
     Location, Provider,
     limits::{
-        CONNECT_LIMIT, LIST_LIMIT, PART_BYTES, PARTS_PLANNED, REQUEST_LIMIT, RETRIES, RETRY_LIMIT,
+        CHANGE_SPACING, CONNECT_LIMIT, LIST_LIMIT, OUTAGE_LIMIT, PART_BYTES, PARTS_PLANNED,
+        REQUEST_LIMIT, RETRIES, RETRY_LIMIT, RETRY_PAUSE_MAX, RETRY_PAUSE_MIN,
     },
     location::REGION_DEFAULT,
+    ranges::Connector,
 };
 
 /// Why a request failed. The texts are short, stay the same while the cause does, and contain no credentials.
@@ -68,6 +80,9 @@ impl StoreError {
                 Self::NoBucket
             }
             (Some("401" | "403"), Some(code)) => Self::Denied(code),
+            (_, Some(code)) if code == "ExpiredToken" || code == "InvalidToken" => {
+                Self::Denied(code)
+            }
             (Some("404"), _) => Self::Missing,
             (_, Some(code)) => Self::Refused(code),
             _ if cause.contains("UnknownIssuer") => Self::Settings(
@@ -100,7 +115,12 @@ impl<T: ObjectStore + MultipartStore> Service for T {}
 /// A folder in a store. Clones share their connections.
 #[derive(Clone)]
 pub struct Store {
-    service: Arc<dyn Service>,
+    plain: Arc<dyn Service>,
+    /// Sends checksums, once the bucket has demanded them. Some stores refuse them.
+    with_checksums: Arc<OnceLock<Arc<dyn Service>>>,
+    retry_limit: Duration,
+    /// When descriptions may be changed again, for a store that limits that.
+    changeable_at: Arc<Mutex<BTreeMap<String, Instant>>>,
     folder: Path,
     location: Arc<Location>,
 }
@@ -132,6 +152,75 @@ fn client_options(location: &Location) -> Result<ClientOptions, StoreError> {
         .fold(options, ClientOptions::with_proxy_excludes))
 }
 
+fn connect(
+    location: &Location,
+    retry_limit: Duration,
+    with_checksums: bool,
+) -> Result<Arc<dyn Service>, StoreError> {
+    // Fails only if it has been done before.
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let options = client_options(location)?;
+    let retry = RetryConfig {
+        max_retries: RETRIES,
+        retry_timeout: retry_limit,
+        backoff: BackoffConfig {
+            init_backoff: RETRY_PAUSE_MIN,
+            max_backoff: RETRY_PAUSE_MAX,
+            base: 3.0,
+        },
+    };
+    let mut s3 = (location.token.iter()).fold(AmazonS3Builder::new(), AmazonS3Builder::with_token);
+    if with_checksums {
+        s3 = s3.with_checksum_algorithm(Checksum::SHA256);
+    }
+    let service = match location.provider {
+        Provider::S3 => s3
+            .with_client_options(options)
+            .with_retry(retry)
+            .with_http_connector(Connector)
+            .with_endpoint(&location.endpoint)
+            .with_virtual_hosted_style_request(location.host_style)
+            .with_region(&location.region)
+            .with_bucket_name(&location.bucket)
+            .with_access_key_id(&location.account)
+            .with_secret_access_key(&location.secret)
+            // Not every server has it.
+            .with_disable_bulk_delete(true)
+            .build()
+            .map(|it| Arc::new(it) as Arc<dyn Service>),
+        Provider::Azure => MicrosoftAzureBuilder::new()
+            .with_client_options(options)
+            .with_retry(retry)
+            .with_http_connector(Connector)
+            .with_endpoint(location.endpoint.clone())
+            .with_container_name(&location.bucket)
+            .with_account(&location.account)
+            .with_access_key(&location.secret)
+            .build()
+            .map(|it| Arc::new(it) as Arc<dyn Service>),
+        Provider::Gcs => GoogleCloudStorageBuilder::new()
+            .with_client_options(options)
+            .with_retry(retry)
+            .with_http_connector(Connector)
+            .with_base_url(&location.endpoint)
+            .with_bucket_name(&location.bucket)
+            .with_service_account_key(&location.secret)
+            .build()
+            .map(|it| Arc::new(it) as Arc<dyn Service>),
+    };
+    // The library's message may quote the key.
+    let unusable = |error| match error {
+        object_store::Error::Generic {
+            store: "HTTP client",
+            ..
+        } => StoreError::Settings(
+            "the proxy or `tls-ca-chain` is invalid, or the package ca-certificates is missing",
+        ),
+        _ => StoreError::Settings("`secret-key` is not a key for this kind of store"),
+    };
+    service.map_err(unusable)
+}
+
 #[allow(
     clippy::missing_errors_doc,
     reason = "each request can fail with any `StoreError`"
@@ -139,63 +228,32 @@ fn client_options(location: &Location) -> Result<ClientOptions, StoreError> {
 impl Store {
     /// Prepares requests to a folder, and sends none.
     pub fn open(location: &Location) -> Result<Self, StoreError> {
-        // Fails only if it has been done before.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-        let options = client_options(location)?;
-        let retry = RetryConfig {
-            max_retries: RETRIES,
-            retry_timeout: RETRY_LIMIT,
-            ..RetryConfig::default()
-        };
-        let service = match location.provider {
-            Provider::S3 => AmazonS3Builder::new()
-                .with_client_options(options)
-                .with_retry(retry)
-                .with_endpoint(&location.endpoint)
-                .with_virtual_hosted_style_request(location.host_style)
-                .with_region(&location.region)
-                .with_bucket_name(&location.bucket)
-                .with_access_key_id(&location.account)
-                .with_secret_access_key(&location.secret)
-                // Not every server has it.
-                .with_disable_bulk_delete(true)
-                .build()
-                .map(|it| Arc::new(it) as Arc<dyn Service>),
-            Provider::Azure => MicrosoftAzureBuilder::new()
-                .with_client_options(options)
-                .with_retry(retry)
-                .with_endpoint(location.endpoint.clone())
-                .with_container_name(&location.bucket)
-                .with_account(&location.account)
-                .with_access_key(&location.secret)
-                .build()
-                .map(|it| Arc::new(it) as Arc<dyn Service>),
-            Provider::Gcs => GoogleCloudStorageBuilder::new()
-                .with_client_options(options)
-                .with_retry(retry)
-                .with_base_url(&location.endpoint)
-                .with_bucket_name(&location.bucket)
-                .with_service_account_key(&location.secret)
-                .build()
-                .map(|it| Arc::new(it) as Arc<dyn Service>),
-        };
-        // The library's message may quote the key.
-        let unusable = |error| match error {
-            object_store::Error::Generic {
-                store: "HTTP client",
-                ..
-            } => StoreError::Settings(
-                "the proxy or `tls-ca-chain` is invalid, or the package ca-certificates is missing",
-            ),
-            _ => StoreError::Settings("`secret-key` is not a key for this kind of store"),
-        };
+        Self::repeating_for(location, RETRY_LIMIT)
+    }
+
+    /// Returns the same folder for long work, whose requests outlast a short outage of the store.
+    pub fn patient(&self) -> Result<Self, StoreError> {
         Ok(Self {
-            service: service.map_err(unusable)?,
+            changeable_at: Arc::clone(&self.changeable_at),
+            ..Self::repeating_for(&self.location, OUTAGE_LIMIT)?
+        })
+    }
+
+    fn repeating_for(location: &Location, retry_limit: Duration) -> Result<Self, StoreError> {
+        Ok(Self {
+            plain: connect(location, retry_limit, false)?,
+            with_checksums: Arc::default(),
+            retry_limit,
+            changeable_at: Arc::default(),
             folder: Path::parse(&location.path).map_err(|_| {
                 StoreError::Settings("`path` must be names separated by single slashes")
             })?,
             location: Arc::new(location.clone()),
         })
+    }
+
+    fn service(&self) -> &Arc<dyn Service> {
+        self.with_checksums.get().unwrap_or(&self.plain)
     }
 
     /// Returns where the folder is.
@@ -237,7 +295,7 @@ impl Store {
         let key = AwsCredential {
             key_id: account.clone(),
             secret_key: secret.clone(),
-            token: None,
+            token: self.location.token.clone(),
         };
         AwsAuthorizer::new(&key, "s3", region).try_authorize(&mut request, None)?;
         let client = ReqwestConnector::default().connect(&client_options(&self.location)?)?;
@@ -254,14 +312,18 @@ impl Store {
     /// Lists the objects that are directly in a subfolder, or with `""` in this folder.
     pub(crate) async fn list(&self, subfolder: &str) -> Result<Vec<ObjectMeta>, StoreError> {
         let path = self.path(subfolder);
-        let listed = timeout(LIST_LIMIT, self.service.list_with_delimiter(Some(&path))).await;
+        let listed = timeout(
+            LIST_LIMIT + self.retry_limit,
+            self.service().list_with_delimiter(Some(&path)),
+        )
+        .await;
         Ok(listed.map_err(|it| StoreError::of(&it))??.objects)
     }
 
     /// Reads a range of an object, or less if the object ends before.
     pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         let options = GetOptions::new().with_range(Some(range));
-        let found = self.service.get_opts(&self.path(name), options).await?;
+        let found = self.service().get_opts(&self.path(name), options).await?;
         let length = usize::try_from(found.range.end - found.range.start).unwrap_or(0);
         let (mut bytes, mut body) = (Vec::with_capacity(length), found.into_stream());
         while let Some(more) = body.try_next().await? {
@@ -294,8 +356,51 @@ impl Store {
 
     /// Creates or replaces an object.
     pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.service.put(&self.path(name), bytes.into()).await?;
-        Ok(())
+        self.put(name, bytes, PutMode::Overwrite).await.map(drop)
+    }
+
+    /// Writes an object. Returns `false` if it exists and the `mode` does not allow that.
+    async fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<bool, StoreError> {
+        let path = self.path(name);
+        let put = async |service: &Arc<dyn Service>| {
+            let put = service.put_opts(&path, bytes.clone().into(), mode.clone().into());
+            match self.spaced(name, put).await {
+                Ok(_) => Ok(true),
+                Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+                Err(error) => Err(StoreError::from(error)),
+            }
+        };
+        let may_lack_checksum =
+            self.location.provider == Provider::S3 && self.with_checksums.get().is_none();
+        match put(self.service()).await {
+            // A bucket with Object Lock answers like this.
+            Err(StoreError::Refused(code))
+                if may_lack_checksum
+                    && (code == "InvalidRequest" || code == "MissingContentMD5") =>
+            {
+                let service = connect(&self.location, self.retry_limit, true)?;
+                let is_written = put(&service).await?;
+                self.with_checksums.get_or_init(|| service);
+                Ok(is_written)
+            }
+            other => other,
+        }
+    }
+
+    /// Changes an object, no sooner than the store allows. Only descriptions change more than once.
+    async fn spaced<T>(&self, name: &str, change: impl Future<Output = T>) -> T {
+        if self.location.provider != Provider::Gcs {
+            return change.await;
+        }
+        let known = self.changeable_at.lock().await.get(name).copied();
+        if let Some(at) = known {
+            sleep_until(at).await;
+        }
+        let result = change.await;
+        let mut all = self.changeable_at.lock().await;
+        all.retain(|_, at| *at > Instant::now());
+        all.insert(name.to_owned(), Instant::now() + CHANGE_SPACING);
+        result
     }
 
     /// Writes the description of `name`.
@@ -305,33 +410,30 @@ impl Store {
 
     /// Writes the first description of `name`. Returns `false` if it has one already.
     pub async fn claim(&self, name: &str, document: &impl Serialize) -> Result<bool, StoreError> {
-        let path = self.path(&format!("{name}.json"));
+        let file = format!("{name}.json");
         // Older servers ignore the condition below, or refuse it.
-        if self.service.head(&path).await.is_ok() {
+        if self.service().head(&self.path(&file)).await.is_ok() {
             return Ok(false);
         }
-        match self
-            .service
-            .put_opts(&path, json(document)?.into(), PutMode::Create.into())
-            .await
-        {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => match error.into() {
-                StoreError::Refused(code) if code == "NotImplemented" => {
-                    self.describe(name, document).await.map(|()| true)
-                }
-                other => Err(other),
-            },
+        match self.put(&file, json(document)?, PutMode::Create).await {
+            Err(StoreError::Refused(code)) if code == "NotImplemented" => {
+                self.describe(name, document).await.map(|()| true)
+            }
+            other => other,
         }
     }
 
     /// Deletes an object, if it exists.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        gone(self.service.delete(&self.path(name)).await)
+        gone(
+            self.spaced(name, self.service().delete(&self.path(name)))
+                .await,
+        )
     }
 
     /// Begins an object of about `expected_bytes`. The caller records [`Upload::id`], without which nobody can abort it.
+    ///
+    /// Its description has to be written first: that shows whether the bucket demands checksums.
     pub async fn upload(&self, name: &str, expected_bytes: u64) -> Result<Upload, StoreError> {
         let mut options = PutMultipartOptions::default();
         if let Some(class) = self.location.storage_class.clone() {
@@ -340,9 +442,20 @@ impl Store {
                 .insert(Attribute::StorageClass, class.into());
         }
         let path = self.path(name);
+        let service = Arc::clone(self.service());
+        let (id, blocks) = match self.location.provider {
+            Provider::Azure => (
+                String::new(),
+                Some(service.put_multipart_opts(&path, options).await?),
+            ),
+            Provider::S3 | Provider::Gcs => {
+                (service.create_multipart_opts(&path, options).await?, None)
+            }
+        };
         Ok(Upload {
-            id: self.service.create_multipart_opts(&path, options).await?,
-            service: Arc::clone(&self.service),
+            id,
+            service,
+            blocks,
             path,
             part_bytes: usize::try_from(expected_bytes / PARTS_PLANNED)
                 .unwrap_or(0)
@@ -354,8 +467,12 @@ impl Store {
     }
 
     /// Deletes the parts of an upload, if there are any. Azure does that by itself after a week.
-    pub(crate) async fn abort(&self, name: &str, upload: &String) -> Result<(), StoreError> {
-        gone(self.service.abort_multipart(&self.path(name), upload).await)
+    pub async fn abort(&self, name: &str, upload: &String) -> Result<(), StoreError> {
+        gone(
+            self.service()
+                .abort_multipart(&self.path(name), upload)
+                .await,
+        )
     }
 }
 
@@ -377,10 +494,12 @@ pub struct Upload {
     /// The store's name for this upload.
     pub id: String,
     service: Arc<dyn Service>,
+    /// Azure has no id for an upload, and takes the storage class only with the last request.
+    blocks: Option<Box<dyn MultipartUpload>>,
     path: Path,
     part_bytes: usize,
     buffer: Vec<u8>,
-    sending: JoinSet<object_store::Result<PartId>>,
+    sending: JoinSet<object_store::Result<Option<PartId>>>,
     parts: Vec<PartId>,
 }
 
@@ -408,9 +527,14 @@ impl Upload {
     pub async fn finish(mut self) -> Result<(), StoreError> {
         self.send().await?;
         self.sent().await?;
-        self.service
-            .complete_multipart(&self.path, &self.id, self.parts)
-            .await?;
+        match &mut self.blocks {
+            Some(blocks) => blocks.complete().await?,
+            None => {
+                self.service
+                    .complete_multipart(&self.path, &self.id, self.parts)
+                    .await?
+            }
+        };
         Ok(())
     }
 
@@ -422,14 +546,23 @@ impl Upload {
             self.id.clone(),
         );
         let (number, part) = (self.parts.len(), std::mem::take(&mut self.buffer));
-        self.sending
-            .spawn(async move { service.put_part(&path, &id, number, part.into()).await });
+        if let Some(blocks) = &mut self.blocks {
+            let sent = blocks.put_part(part.into());
+            self.sending.spawn(async { sent.await.map(|()| None) });
+        } else {
+            self.sending.spawn(async move {
+                service
+                    .put_part(&path, &id, number, part.into())
+                    .await
+                    .map(Some)
+            });
+        }
         Ok(())
     }
 
     async fn sent(&mut self) -> Result<(), StoreError> {
         if let Some(part) = self.sending.join_next().await {
-            self.parts.push(part.map_err(|it| StoreError::of(&it))??);
+            self.parts.extend(part.map_err(|it| StoreError::of(&it))??);
         }
         Ok(())
     }

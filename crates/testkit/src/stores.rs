@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs,
-    io::{Read as _, Write as _},
+    io::{BufRead as _, BufReader, Read as _, Write as _},
     net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -276,6 +276,82 @@ impl Relay {
 
     pub fn is_stalled(&self) -> bool {
         self.allowed.load(Relaxed) <= 0
+    }
+}
+
+/// Stands in front of a store without TLS, to give it the manners of another one. It ends when it is dropped.
+pub struct Front {
+    /// The store's fields, with the front as the endpoint.
+    pub fields: Fields,
+    _alive: Arc<()>,
+}
+
+impl Front {
+    /// `request` gets the head of each request, which it may change. It may return the status and the error code with which
+    /// the request is refused. `response` changes the head of each answer.
+    pub fn of(
+        server: &Server,
+        request: impl Fn(&mut String) -> Option<(u16, &'static str)> + Send + Sync + 'static,
+        response: fn(&str) -> String,
+    ) -> Self {
+        let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (own, to) = (listener.local_addr().unwrap(), server.address);
+        let endpoint = server.fields["endpoint"].replace(&to.to_string(), &own.to_string());
+        let (alive, request) = (Arc::new(()), Arc::new(request));
+        let weak = Arc::downgrade(&alive);
+        thread::spawn(move || {
+            while weak.strong_count() > 0 {
+                let Ok((client, _)) = listener.accept() else {
+                    thread::sleep(POLL);
+                    continue;
+                };
+                let request = Arc::clone(&request);
+                thread::spawn(move || Self::serve(&client, to, &*request, response));
+            }
+        });
+        Self {
+            fields: with(&server.fields, &[("endpoint", &endpoint)]),
+            _alive: alive,
+        }
+    }
+
+    /// Serves one request, and closes the connection.
+    fn serve(
+        mut client: &TcpStream,
+        to: SocketAddr,
+        request: &impl Fn(&mut String) -> Option<(u16, &'static str)>,
+        response: fn(&str) -> String,
+    ) -> Option<()> {
+        let head_of = |from: &mut BufReader<&TcpStream>| {
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                from.read_line(&mut head).ok().filter(|it| *it > 0)?;
+            }
+            Some(head.replacen("\r\n", "\r\nconnection: close\r\n", 1))
+        };
+        let mut from = BufReader::new(client);
+        let mut head = head_of(&mut from)?;
+        let length = head
+            .lines()
+            .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        let mut body = vec![0; length.unwrap_or(0)];
+        from.read_exact(&mut body).ok()?;
+        if let Some((status, code)) = request(&mut head) {
+            let error = format!("<Error><Code>{code}</Code></Error>");
+            return write!(
+                client,
+                "HTTP/1.1 {status} No\r\nconnection: close\r\n\r\n{error}"
+            )
+            .ok();
+        }
+        let mut server = TcpStream::connect(to).ok()?;
+        server.write_all(&[head.as_bytes(), &body].concat()).ok()?;
+        let mut from = BufReader::new(&server);
+        client
+            .write_all(response(&head_of(&mut from)?).as_bytes())
+            .ok()?;
+        std::io::copy(&mut from, &mut client).ok().map(drop)
     }
 }
 
