@@ -122,11 +122,15 @@ create-backup:
 list-backups:
   description: |
     Lists the backups in the store and when they were verified, the times that can be restored, and the
-    progress or result of the last backup, drill or restore that was requested from this unit.
+    progress or result of the last backup, drill or restore that was requested from this unit. The newest
+    backups come first; a long list says how many are left out.
   params:
     path: &path
       type: string
       description: "Folder in the same bucket, for example that of another application. Default: its own."
+    before:
+      type: string
+      description: List only backups that are older than this one, to continue a list.
     output:
       type: string
       enum: [table, json]
@@ -137,7 +141,7 @@ list-backups:
 verify-backup:
   description: |
     Loads a backup into a throw-away server, compares its checksum and number of keys, and records the
-    result. The application's data does not change.
+    result. Says whether a restore would need `in-place`. The application's data does not change.
   params:
     backup-id:
       type: string
@@ -153,6 +157,11 @@ delete-backup:
     backup-id:
       type: string
       description: Backup to delete.
+    source:
+      type: string
+      description: >-
+        Required for a backup that this application did not make: its source, as list-backups names it, or
+        `unknown` if it has none.
     format: *format
   required: [backup-id]
   additionalProperties: false
@@ -161,7 +170,8 @@ restore:
   description: |
     Replaces all data with a backup or with its state at a point in time. Runs on any unit. The action
     checks everything and backs up the present data first. Clients keep using the present data until the
-    restored data replaces it in one step, so the servers need memory for both. Users and passwords stay.
+    restored data replaces it in one step, so the servers need memory for both, unless you add `in-place`.
+    Users and passwords stay.
   params:
     backup-id:
       type: string
@@ -174,6 +184,12 @@ restore:
     source:
       type: string
       description: Whose log to use, as list-backups names it, if several applications have used the folder.
+    in-place:
+      type: boolean
+      default: false
+      description: >-
+        Delete the present data after backing it up, so that memory for one data set is enough. Clients
+        get the error NOPERM until the restore has ended. After an interruption, the previous data comes back.
     path: *path
     wait: *wait
     format: *format

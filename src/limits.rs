@@ -85,7 +85,26 @@ pub const SCRATCH_START_LIMIT: Duration = Duration::from_secs(60);
 pub const SCRATCH_MEMORY_MIN_BYTES: u64 = 192 * 1024 * 1024;
 
 /// Share of the primary's memory limit that a restore may fill. Above the limit, the server would evict keys.
-pub const RESTORE_MEMORY_PERCENT: u64 = 95;
+pub const RESTORE_MEMORY_PERCENT: u64 = planner::numbers::copies::BESIDE_PERCENT;
+
+/// How long a restore in place waits for all units to shut their clients out, or to let them in. A watcher looks four
+/// times a second, but may just be restarting.
+pub const RESTORE_CLOSE_LIMIT: Duration = Duration::from_secs(30);
+
+/// Longest pause before a unit tries again to undo a restore in place. Clients wait for that.
+pub const RESTORE_UNDO_RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// How many snapshots one backup may take. A server ends one that waits too long for the store.
+pub const BACKUP_SNAPSHOT_TRIES: u32 = 3;
+
+/// Most backups in one answer of `list-backups`. Juju stores each answer.
+pub const BACKUP_LIST_MAX: usize = 1000;
+
+/// Most periods of the log in one answer of `list-backups`. Each outage of the store may add one.
+pub const BACKUP_WINDOWS_MAX: usize = 100;
+
+/// Longest reason that a status gives for trouble with backups, in characters. The log has all of it.
+pub const BACKUP_REASON_MAX: usize = 100;
 
 /// Number of parts of a log that are downloaded at a time. Most are small, but all may be large.
 pub const LOG_DOWNLOADS: usize = 4;

@@ -224,6 +224,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
         .as_ref()
         .map(|sample| start_digest(sample, started_as.as_deref()))
         .unwrap_or_default();
+    let is_closed = crate::backups::is_closed(ctx.workload.as_ref()).await;
     match (&ctx.option_problem, &ctx.juju.mine.settings) {
         (Some(problem), running) => Settings {
             down_after_ms,
@@ -237,7 +238,10 @@ pub async fn wanted(ctx: &Context) -> Settings {
             runtime: sample
                 .as_ref()
                 .map(|sample| runtime(sample, peer_tls::is_used(ctx)))
-                .unwrap_or_default(),
+                .unwrap_or_default()
+                .into_iter()
+                .filter(|(name, _)| !is_closed || name != "maxmemory")
+                .collect(),
             start_digest: digest,
             problems: Vec::new(),
             databases: Some(ctx.options.databases),

@@ -1,6 +1,8 @@
 //! The actions for backups. Those that take long are requests to the backup service, for which they wait only briefly:
 //! no hook of the unit runs while an action does.
 
+mod list;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -8,19 +10,22 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::{
-    answer::Answer,
-    table::{self, Table},
-};
+use super::answer::Answer;
 use crate::{
     apply,
-    backups::{File as _, Job, Request, Settings, State, Task},
+    backups::{File as _, Job, Request, Settings, State, Task, is_closed},
     context::Context,
-    limits::{BACKUP_ACTION_LIMIT, BACKUP_POLL, BACKUP_PROGRESS_PERIOD, BACKUP_REQUEST_LIMIT},
+    limits::{
+        BACKUP_ACTION_LIMIT, BACKUP_POLL, BACKUP_PROGRESS_PERIOD, BACKUP_REASON_MAX,
+        BACKUP_REQUEST_LIMIT,
+    },
 };
-use backup::{Backup, Catalog, Moment, Occasion, Store, parse_id};
-use planner::{bytes, peer_data::UnitState};
+use backup::{Catalog, Moment, Store, parse_id};
+use planner::{one_line, peer_data::UnitState};
 use workload::{Service, Workload, machine::now};
+
+/// Stands for the source of a backup that has no description.
+const UNKNOWN_SOURCE: &str = "unknown";
 
 struct Parameters<'a>(&'a Map<String, Value>);
 
@@ -34,9 +39,15 @@ impl Parameters<'_> {
     }
 
     fn id(&self) -> anyhow::Result<Option<Timestamp>> {
-        let id = self.text("backup-id").map(parse_id);
-        id.map(|it| it.context("parameter `backup-id` must look like 2026-12-17T10:15:00Z"))
-            .transpose()
+        self.time("backup-id")
+    }
+
+    fn time(&self, name: &str) -> anyhow::Result<Option<Timestamp>> {
+        let id = self.text(name).map(parse_id);
+        id.map(|it| {
+            it.with_context(|| format!("parameter `{name}` must look like 2026-12-17T10:15:00Z"))
+        })
+        .transpose()
     }
 
     fn restore(&self) -> anyhow::Result<Task> {
@@ -71,12 +82,11 @@ pub async fn run(
         "there is no store for backups: integrate s3-credentials, azure-credentials or gcs-credentials, or set option `backup-store`",
     )?;
     let store = Store::open(&settings.location.with_path(parameters.text("path")))?;
-    let catalog = async || in_time(Catalog::default().update(&store)).await;
     let task = match name {
         "create-backup" => Task::Create,
         "restore" => parameters.restore()?,
         "verify-backup" => {
-            let catalog = catalog().await?;
+            let catalog = in_time(Catalog::default().update(&store)).await?;
             let any = catalog.backups.iter().find(|it| it.bytes.is_some());
             let newest = settings
                 .policy
@@ -86,44 +96,13 @@ pub async fn run(
             Task::Verify(parameters.id()?.or(newest).context("there is no backup")?)
         }
         "delete-backup" => {
-            let (id, catalog) = (
-                parameters
-                    .id()?
-                    .context("parameter `backup-id` is missing")?,
-                catalog().await?,
+            ensure!(
+                !is_closed(Some(workload)).await,
+                "a restore in place has not ended, and may need this backup: wait for that"
             );
-            in_time(
-                catalog
-                    .backup(id)
-                    .map_err(anyhow::Error::msg)?
-                    .delete(&store),
-            )
-            .await?;
-            return Answer::new(
-                format!("Deleted backup {id}\n"),
-                &json!({ "backup-id": id }),
-            );
+            return delete(&store, &settings.policy.source, &parameters).await;
         }
-        _ => {
-            let job = State::read(workload).await.and_then(|it| it.job);
-            // The last request probably failed for the same reason, and this is where people look for it.
-            let catalog = catalog().await.map_err(|error| match &job {
-                Some(job) => anyhow::anyhow!("{error:#}. Last request to this unit: {job}"),
-                None => error,
-            })?;
-            let answer = list(&store, &catalog, job.as_ref())?;
-            // For scripts that were written for Canonical's charm.
-            match parameters.text("output") {
-                Some("json") => {
-                    ctx.tools
-                        .action_set(&[("backups", &answer.json["backups"].to_string())])
-                        .await?;
-                }
-                Some(_) => ctx.tools.action_set(&[("backups", &answer.text)]).await?,
-                None => {}
-            }
-            return Ok(answer);
-        }
+        _ => return list(ctx, workload, &store, &parameters).await,
     };
     let wait = Duration::from_secs(
         parameters
@@ -136,6 +115,7 @@ pub async fn run(
     let request = Request {
         task,
         path,
+        in_place: parameters.0.get("in-place") == Some(&Value::Bool(true)),
         made: now(),
         awaited: now().checked_add(wait)?,
     };
@@ -234,71 +214,62 @@ async fn report(ctx: &Context, job: &Job) -> anyhow::Result<Answer> {
     Answer::new(text, &job_as_json(job))
 }
 
-fn list(store: &Store, catalog: &Catalog, job: Option<&Job>) -> anyhow::Result<Answer> {
-    let mut table = Table::new([
-        "Backup", "Status", "Size", "Keys", "Occasion", "Source", "Verified",
-    ]);
-    let (mut backups, mut problems) = (Vec::new(), Vec::new());
-    for backup @ Backup { id, facts, .. } in &catalog.backups {
-        let problem = facts.drill.as_ref().and_then(|it| it.problem.as_ref());
-        problems.extend(problem.map(|why| format!("{id}: {why}")));
-        let status = match (backup.bytes, problem) {
-            (None, _) => "in progress",
-            (Some(_), None) => "finished",
-            (Some(_), Some(_)) => "broken",
-        };
-        let occasion = match facts.occasion {
-            Occasion::Scheduled => "scheduled",
-            Occasion::BeforeRestore => "before-restore",
-            Occasion::Manual => "manual",
-        };
-        let size = backup.bytes.unwrap_or(facts.bytes);
-        let keys = facts
-            .keys
-            .as_ref()
-            .map(|it| it.values().copied().fold(0, u64::saturating_add));
-        let verified = backup.verified().map(|it| format!("{it:.0}"));
-        backups.push(json!({
-            "backup-id": id, "backup-status": status, "bytes": size, "keys": keys, "occasion": occasion,
-            "source": facts.source, "verified": verified, "problem": problem,
-        }));
-        let keys = keys.map(|it| it.to_string()).unwrap_or_default();
-        table.row([
-            id.to_string(),
-            status.into(),
-            bytes(size),
-            keys,
-            occasion.into(),
-            facts.source.clone(),
-            verified.unwrap_or_default(),
-        ]);
-    }
-    let (lines, windows): (Vec<_>, Vec<_>) = (catalog.windows().into_iter())
-        .map(|(source, from, until)| {
-            (
-                format!("{from} to {until} ({source})"),
-                json!({ "source": source, "from": from, "until": until }),
-            )
-        })
-        .unzip();
-    let text = [
-        format!("Store: {}\n\n", store.location()),
-        if table.is_empty() {
-            "There are no backups.\n".to_owned()
-        } else {
-            table.render()
-        },
-        table::list("Cannot be restored", &problems),
-        table::list("Times that can be restored", &lines),
-        table::list(
-            "Last request to this unit",
-            &Vec::from_iter(job.map(Job::to_string)),
+async fn delete(store: &Store, own: &str, parameters: &Parameters<'_>) -> anyhow::Result<Answer> {
+    let id = parameters
+        .id()?
+        .context("parameter `backup-id` is missing")?;
+    let catalog = in_time(Catalog::default().update(store)).await?;
+    let backup = catalog.backup(id).map_err(anyhow::Error::msg)?;
+    let source = match backup.facts.source.as_str() {
+        "" => UNKNOWN_SOURCE.to_owned(),
+        other => one_line(other, BACKUP_REASON_MAX),
+    };
+    match parameters.text("source") {
+        None => ensure!(
+            backup.facts.source == own,
+            "this application did not make backup {id}: to delete it all the same, add source={source}"
         ),
-    ];
-    let document = json!({
-        "store": store.location().to_string(), "backups": backups, "windows": windows, "request": job.map(job_as_json),
-    });
-    Answer::new(text.concat(), &document)
+        Some(named) => ensure!(named == source, "the source of backup {id} is {source}"),
+    }
+    in_time(backup.delete(store)).await?;
+    Answer::new(
+        format!("Deleted backup {id}\n"),
+        &json!({ "backup-id": id }),
+    )
+}
+
+async fn list(
+    ctx: &Context,
+    workload: &Workload,
+    store: &Store,
+    parameters: &Parameters<'_>,
+) -> anyhow::Result<Answer> {
+    let (before, output) = (parameters.time("before")?, parameters.text("output"));
+    let job = State::read(workload).await.and_then(|it| it.job);
+    let catalog = in_time(Catalog::default().update(store)).await;
+    // The last request probably failed for the same reason, and this is where people look for it.
+    let catalog = catalog.map_err(|error| match &job {
+        Some(job) => anyhow::anyhow!("{error:#}. Last request to this unit: {job}"),
+        None => error,
+    })?;
+    let is_result = output.is_some() || parameters.text("format") == Some("json");
+    let answer = list::list(
+        &store.location().to_string(),
+        &catalog,
+        job.as_ref(),
+        before,
+        is_result,
+    )?;
+    // For scripts that were written for Canonical's charm.
+    let backups = match output {
+        Some("json") => answer.json["backups"].to_string(),
+        Some(_) => answer.text.clone(),
+        None => return Ok(answer),
+    };
+    ctx.tools.action_set(&[("backups", &backups)]).await?;
+    let omitted = answer.json["omitted"].to_string();
+    ctx.tools.action_set(&[("omitted", &omitted)]).await?;
+    Ok(answer)
 }
 
 /// Describes the backups for `status-detail`.

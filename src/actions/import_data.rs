@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use tracing::warn;
 
 use crate::{
+    backups::memory_of,
     clients::server_client,
     context::Context,
     limits::{IMPORT_LEASE_PATIENCE, IMPORT_SAVE_LIMIT, LEASE_TTL, POLL_MAX},
@@ -20,7 +21,7 @@ use juju::{
 use planner::{Intent, Observation, bytes};
 use valkey::{
     Endpoint, Login, ServerClient,
-    import::{DataClient, DataFacts, Import, WRITES_SAMPLE, memory_limit, took_writes},
+    import::{DataClient, DataFacts, Import, InPlace, WRITES_SAMPLE, took_writes},
     limits::{IMPORT_CALL_LIMIT, SERVER_PORT},
 };
 use workload::{Backend as _, Keep, Workload, limits::FREE_SPACE_MARGIN_BYTES};
@@ -105,6 +106,8 @@ pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::
         .facts()
         .await
         .context("cannot read the other server")?;
+    // The remains of an interrupted copy would count as used memory.
+    InPlace::claim(&target, false).await?;
     let ours = target.facts().await?;
     check(&request, &before, &ours, &workload).await?;
     if !request.missing_writes {
@@ -117,7 +120,9 @@ pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::
     }
     let databases = server.config_get(&["databases"]).await?;
     let databases = databases.get("databases").and_then(|it| it.parse().ok());
-    let import = Import::begin(&source, &target, &before, databases.unwrap_or(1)).await?;
+    let limit = memory_of(&ours, workload.memory_bytes()).beside_limit_bytes();
+    let import =
+        Import::begin_within(&source, &target, &before, databases.unwrap_or(1), limit).await?;
     let done = copy_and_switch(ctx, &seen, &request, &source, &server, &before, &import).await;
     if done.is_err()
         && let Err(error) = import.clear().await
@@ -196,7 +201,7 @@ async fn copy_and_switch(
             }
         })
         .await?;
-    // The membership lease is a key like any other, and moves with the databases. No other unit may hold it now.
+    // No unit may join or depart while the data changes.
     let token = seen.me.as_str();
     let begun = Instant::now();
     while !server.lease_take(token, LEASE_TTL).await?.is_mine() {
@@ -217,10 +222,8 @@ async fn copy_and_switch(
         ),
         Err(error) => Err(error),
     };
-    if switched.is_err() {
-        // If this fails, the lease expires.
-        let _ = server.lease_release(token).await;
-    }
+    // If this fails, the lease expires.
+    let _ = server.lease_release(token).await;
     let missing = switched?;
     let replicas = seen.other_members().len();
     // The copy is in place. From here on, nothing makes the import a failure.
@@ -356,7 +359,7 @@ fn refusal(
     }
     if from.incomplete {
         return Some(format!(
-            "{host} does not have all of its data: it is still loading, or is not connected to its primary"
+            "{host} does not have all of its data: it is still loading or restoring, or is not connected to its primary"
         ));
     }
     if from.total() == 0 {
@@ -368,11 +371,11 @@ fn refusal(
             ours.total()
         ));
     }
-    let room = memory_limit(ours.limit_bytes, memory_bytes)?.saturating_sub(ours.bytes);
-    (from.bytes > room).then(|| {
+    let room = memory_of(ours, memory_bytes).room_beside_bytes(from.data_bytes());
+    (from.data_bytes() > room).then(|| {
         format!(
             "the data of {host} takes {} of memory, but only {} are available: raise option `maxmemory` or use larger machines",
-            bytes(from.bytes),
+            bytes(from.data_bytes()),
             bytes(room)
         )
     })
@@ -476,10 +479,26 @@ mod tests {
             limit_bytes: 100,
             ..facts(0, 60)
         };
+        let with_backlog = DataFacts {
+            overhead_bytes: 40,
+            ..facts(9, 90)
+        };
+        let backlog_to_fill = DataFacts {
+            backlog_growth_bytes: 20,
+            ..facts(0, 10)
+        };
         let mut request = request(&json!({"host": "a"})).unwrap();
         for (from, ours, memory, replace, expected) in [
             (facts(9, 50), facts(0, 10), Some(100), false, None),
             (facts(9, 50), facts(0, 10), None, false, None),
+            (with_backlog, facts(0, 10), Some(100), false, None),
+            (
+                facts(9, 50),
+                backlog_to_fill,
+                Some(100),
+                false,
+                Some("only 41 B are available"),
+            ),
             (cluster, facts(0, 0), None, false, Some("part of a cluster")),
             (copying, facts(0, 0), None, false, Some("does not have all")),
             (facts(0, 0), facts(0, 0), None, false, Some("has no keys")),
@@ -490,14 +509,14 @@ mod tests {
                 facts(0, 10),
                 Some(100),
                 false,
-                Some("takes 95 B of memory, but only 65 B are available"),
+                Some("takes 95 B of memory, but only 61 B are available"),
             ),
             (
                 facts(1, 50),
                 limited,
                 Some(1000),
                 false,
-                Some("only 40 B are available"),
+                Some("only 35 B are available"),
             ),
         ] {
             request.replace = replace;

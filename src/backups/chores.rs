@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::{
-    create, drill,
+    Closure, File as _, create, drill,
     service::{Setup, Worker, text_of},
 };
 use crate::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, BACKUP_RETRY_MAX, BACKUP_SURVEY_PERIOD};
@@ -73,7 +73,9 @@ async fn round(worker: &Worker, since: Timestamp) -> anyhow::Result<Duration> {
                 && it.facts.source == setup.settings.policy.source
                 && now().duration_since(it.facts.touched).unsigned_abs() < BACKUP_SURVEY_PERIOD
         };
-        if is_due(due[0]) && !catalog.backups.iter().any(is_under_way) {
+        // It is made as soon as a restore in place has ended.
+        let is_closed = Closure::read(&worker.workload).await.is_some();
+        if is_due(due[0]) && !is_closed && !catalog.backups.iter().any(is_under_way) {
             let created = create::run(worker, Occasion::Scheduled).await;
             result = created.context("cannot create one").and(result);
             (due, setup, catalog) = survey().await?;

@@ -5,14 +5,20 @@ use std::{io, pin::pin};
 use anyhow::{Context as _, bail, ensure};
 use futures::{TryStreamExt as _, stream};
 use jiff::Timestamp;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::service::{Worker, leads};
-use crate::limits::{BACKUP_ID_TRIES, BACKUP_POLL, BACKUP_PROGRESS_PERIOD, BACKUP_REPLICA_LAG_MAX};
-use backup::{Checksum, Facts, Occasion, Store, Upload};
+use crate::limits::{
+    BACKUP_ID_TRIES, BACKUP_POLL, BACKUP_PROGRESS_PERIOD, BACKUP_REPLICA_LAG_MAX,
+    BACKUP_SNAPSHOT_TRIES,
+};
+use backup::{Checksum, Facts, Occasion, Store, StoreError, Upload};
 use valkey::{
     ServerClient, ServerInfo,
-    rdb::{RdbError, Reader},
+    import::{DataClient, ImportError, Stage},
+    limits::REPL_TIMEOUT,
+    rdb::{RdbError, Reader, Summary},
     snapshot,
 };
 use workload::machine::now;
@@ -37,6 +43,9 @@ async fn source(worker: &Worker, occasion: Occasion) -> anyhow::Result<(ServerCl
         leads(&primary) || occasion != Occasion::Scheduled,
         "the primary has lost its replicas"
     );
+    if let Some(Stage::Partial(_)) = client.restore_stage().await? {
+        bail!(ImportError::Unfinished);
+    }
     let hosts = sources(&client, &primary);
     let host = hosts
         .iter()
@@ -45,7 +54,7 @@ async fn source(worker: &Worker, occasion: Occasion) -> anyhow::Result<(ServerCl
     let server = worker
         .server(host.context("no replica is in sync: see show-topology")?)
         .await?;
-    let begun = tokio::time::Instant::now();
+    let begun = Instant::now();
     loop {
         let info = server.info().await?;
         if info.replid == primary.replid && info.offset >= primary.offset {
@@ -77,27 +86,91 @@ struct Transfer {
     facts: Facts,
     upload: Upload,
     checksum: Checksum,
+    /// Whether the store has kept the server waiting for so long that it may have ended the snapshot.
+    was_stalled: bool,
 }
 
 impl Transfer {
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), backup::StoreError> {
+    async fn begin(
+        store: &Store,
+        id: Timestamp,
+        facts: Facts,
+        expected_bytes: u64,
+    ) -> Result<Self, StoreError> {
+        let name = id.to_string();
+        let upload = store.upload(&name, expected_bytes).await?;
+        let facts = Facts {
+            upload: Some(upload.id.clone()),
+            touched: now(),
+            ..facts
+        };
+        store.describe(&name, &facts).await?;
+        Ok(Self {
+            store: store.clone(),
+            name,
+            facts,
+            upload,
+            checksum: Checksum::default(),
+            was_stalled: false,
+        })
+    }
+
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        // After a failure of the store itself, another snapshot would not help.
+        let (begun, was_stalled) = (Instant::now(), std::mem::take(&mut self.was_stalled));
         self.checksum.add(bytes);
         self.facts.bytes += bytes.len() as u64;
         if now() > self.facts.touched + BACKUP_PROGRESS_PERIOD {
             self.facts.touched = now();
             self.store.describe(&self.name, &self.facts).await?;
         }
-        self.upload.write(bytes).await
+        self.upload.write(bytes).await?;
+        self.was_stalled = was_stalled || begun.elapsed() > REPL_TIMEOUT / 2;
+        Ok(())
+    }
+
+    /// Passes a server's snapshot on. Returns its content, and whether the charm understands all of that.
+    async fn pass_on(
+        &mut self,
+        worker: &Worker,
+        server: &ServerClient,
+    ) -> anyhow::Result<(Summary, bool)> {
+        let setup = worker.setup();
+        let chunks = snapshot::receive(server.endpoint(), &setup.credentials).await;
+        let chunks = pin!(chunks.context("cannot get a snapshot")?);
+        let id = self.name.clone();
+        let mut reader = Reader::new(stream::try_unfold(
+            (chunks, self),
+            |(mut chunks, transfer)| async move {
+                let Some(chunk) = chunks.try_next().await? else {
+                    return Ok(None);
+                };
+                transfer.write(&chunk).await.map_err(io::Error::other)?;
+                let done = planner::bytes(transfer.facts.bytes);
+                worker.progress(format!("{done} uploaded as {}", transfer.name));
+                Ok(Some((chunk, (chunks, transfer))))
+            },
+        ));
+        let is_understood = match reader.check().await {
+            // A server can still load it from a file. The drill reports that the charm cannot.
+            Err(error @ RdbError::Unsupported(_)) => {
+                warn!(id, %error, "The charm will not be able to restore this backup");
+                false
+            }
+            other => other.map(|()| true)?,
+        };
+        ensure!(!reader.summary.is_partial, ImportError::Unfinished);
+        Ok((std::mem::take(&mut reader.summary), is_understood))
     }
 }
 
 /// Makes a backup and returns its id. After a failure, `chores` aborts the upload.
 pub(super) async fn run(worker: &Worker, occasion: Occasion) -> anyhow::Result<Timestamp> {
-    let (server, info) = source(worker, occasion).await?;
+    let (mut server, mut info) = source(worker, occasion).await?;
     let setup = worker.setup();
-    let (store, source) = (setup.store.clone(), setup.settings.policy.source.clone());
-    let mut facts = Facts {
-        source,
+    let store = setup.store.patient()?;
+    let facts = Facts {
+        source: setup.settings.policy.source.clone(),
         unit: setup.unit.clone(),
         occasion,
         touched: now(),
@@ -105,45 +178,24 @@ pub(super) async fn run(worker: &Worker, occasion: Occasion) -> anyhow::Result<T
     };
     let id = claim(&store, &facts).await?;
     worker.job(|job| job.backup = Some(id));
-    let name = id.to_string();
-    let upload = store.upload(&name, info.used_memory_bytes).await?;
-    facts.upload = Some(upload.id.clone());
-    store.describe(&name, &facts).await?;
-    let mut transfer = Transfer {
-        store,
-        name,
-        facts,
-        upload,
-        checksum: Checksum::default(),
-    };
-
-    let chunks = snapshot::receive(server.endpoint(), &setup.credentials).await;
-    let chunks = pin!(chunks.context("cannot get a snapshot")?);
-    let mut reader = Reader::new(stream::try_unfold(
-        (chunks, &mut transfer),
-        |(mut chunks, transfer)| async move {
-            let Some(chunk) = chunks.try_next().await? else {
-                return Ok(None);
-            };
-            transfer.write(&chunk).await.map_err(io::Error::other)?;
-            worker.progress(format!(
-                "{} uploaded as {id}",
-                planner::bytes(transfer.facts.bytes)
-            ));
-            Ok(Some((chunk, (chunks, transfer))))
-        },
-    ));
-    let is_understood = match reader.check().await {
-        // A server can still load it from a file. The drill reports that the charm cannot.
-        Err(error @ RdbError::Unsupported(_)) => {
-            warn!(%id, %error, "The charm will not be able to restore this backup");
-            false
+    let mut tries = 1;
+    let (transfer, (found, is_understood)) = loop {
+        let mut transfer =
+            Transfer::begin(&store, id, facts.clone(), info.used_memory_bytes).await?;
+        transfer.facts.overhead_bytes =
+            Some(DataClient::of_server(&server).overhead_bytes().await?);
+        match transfer.pass_on(worker, &server).await {
+            Err(error) if transfer.was_stalled && tries < BACKUP_SNAPSHOT_TRIES => {
+                warn!(%id, error = format!("{error:#}"), "The store was away for too long; taking another snapshot");
+                let upload = transfer.upload.id.clone();
+                drop(transfer);
+                store.abort(&id.to_string(), &upload).await?;
+                (server, info) = source(worker, occasion).await?;
+                tries += 1;
+            }
+            other => break (transfer, other?),
         }
-        other => other.map(|()| true)?,
     };
-    let found = std::mem::take(&mut reader.summary);
-    drop(reader);
-
     let facts = Facts {
         sha256: Some(transfer.checksum.to_string()),
         version: found.version,
@@ -152,7 +204,7 @@ pub(super) async fn run(worker: &Worker, occasion: Occasion) -> anyhow::Result<T
         keys: is_understood.then_some(found.keys),
         ..transfer.facts
     };
-    transfer.store.describe(&transfer.name, &facts).await?;
+    store.describe(&transfer.name, &facts).await?;
     transfer.upload.finish().await?;
     info!(%id, bytes = facts.bytes, from = %server.endpoint(), "Backup created");
     Ok(id)

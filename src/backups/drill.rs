@@ -5,7 +5,8 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::{
-    restore::{Download, mismatch},
+    restore::{Download, PARTIAL, mismatch},
+    room::{self, Room},
     service::{Worker, text_of},
 };
 use crate::{
@@ -14,13 +15,13 @@ use crate::{
 };
 use backup::{Backup, Drill, Facts, Store};
 use valkey::{
-    import::{ImportError, PrivateClient, memory_limit},
+    import::{DataClient, ImportError, PrivateClient, memory_limit},
     limits::SERVER_PORT,
-    rdb::RdbError,
+    rdb::{RdbError, Summary},
 };
 use workload::{Scratch, machine::now};
 
-/// Verifies a backup and records the result next to it. Returns why it cannot be restored, if so.
+/// Verifies a backup and records the result next to it. Returns how it can be restored, or why not.
 ///
 /// # Errors
 ///
@@ -29,12 +30,17 @@ pub(super) async fn run(
     worker: &Worker,
     store: &Store,
     backup: &Backup,
-) -> anyhow::Result<Option<String>> {
+) -> anyhow::Result<Result<String, String>> {
+    let store = &store.patient()?;
     let mut download = Download::new(worker, store, backup);
     let scratch = Scratch::new(&worker.workload)?;
-    let load =
-        async |server: PrivateClient| Ok(server.try_out(&mut download.reader("loaded")).await);
-    let problem = match with_server(&scratch, "", free_memory(worker).await?, load).await? {
+    let load = async |server: PrivateClient| {
+        let mut snapshot = download.reader("loaded");
+        Ok((server.try_out(&mut snapshot).await, snapshot.summary))
+    };
+    let (loaded, content) = with_server(&scratch, "", free_memory(worker).await?, load).await?;
+    let problem = match loaded {
+        Ok(_) if content.is_partial => Some(PARTIAL.to_owned()),
         Ok(keys) => mismatch(backup, &download.checksum, &keys).map(str::to_owned),
         Err(ImportError::Snapshot(RdbError::Source(error))) => return Err(error.into()),
         Err(ImportError::Target(error)) if error.is_silent() => return Err(error.into()),
@@ -42,9 +48,19 @@ pub(super) async fn run(
         Err(error) => Some(text_of(&error.into())),
     };
     info!(id = %backup.id, problem, "Drill ended");
+    let room = match problem {
+        None => room_for(worker, backup, &content).await,
+        Some(_) => None,
+    };
+    // A clone may have other servers than the application that made the backup.
+    let is_own = backup.facts.source == worker.setup().settings.policy.source;
     let drill = Some(Drill {
         at: now(),
         problem: problem.clone(),
+        way: room
+            .as_ref()
+            .filter(|_| is_own)
+            .map(|it| it.name().to_owned()),
     });
     store
         .describe(
@@ -55,7 +71,16 @@ pub(super) async fn run(
             },
         )
         .await?;
-    Ok(problem)
+    let verdict = room.map_or_else(|| "is intact".to_owned(), |it| it.verdict());
+    Ok(problem.map_or(Ok(verdict), Err))
+}
+
+/// Returns which way a restore would go, if the primary answers.
+async fn room_for(worker: &Worker, backup: &Backup, content: &Summary) -> Option<Room> {
+    let target = DataClient::of_server(&worker.primary().await.ok()?.0);
+    room::assess(worker, &target, content, &backup.facts)
+        .await
+        .ok()
 }
 
 /// Returns how much memory the local server leaves for the data of a throw-away server, in bytes.

@@ -2,27 +2,33 @@
 //! hook waits for a store. `docs/explanation/backups.md` explains the design.
 //!
 //! Three files connect it with Juju: hooks write the `Settings`, an action writes a `Request`, and the service writes
-//! its `State`.
+//! its `State`. During a restore in place, the watcher adds the `Closure`.
 
 mod chores;
 mod create;
 mod drill;
+mod in_place;
 mod restore;
+mod room;
 mod service;
 mod shipping;
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{apply::PRIVATE, limits::BACKUP_FAILURE_SHOWN};
+use crate::{
+    apply::PRIVATE,
+    limits::{BACKUP_FAILURE_SHOWN, BACKUP_REASON_MAX},
+};
 use backup::{Location, Moment, Policy};
 use workload::{Backend as _, Workload};
 
+pub(crate) use room::memory_of;
 pub use service::run;
 
-/// One of the three files.
+/// One of these files.
 pub(crate) trait File: Serialize + DeserializeOwned {
     const NAME: &str;
 
@@ -63,6 +69,27 @@ impl File for Settings {
     const NAME: &str = "settings";
 }
 
+/// What the watcher has taken from the local server for a restore in place. It exists for as long as that lasts.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Closure {
+    /// The lines of `ACL LIST` by user.
+    pub users: BTreeMap<String, String>,
+    /// 0 if there was no limit.
+    pub max_memory_bytes: u64,
+}
+
+impl File for Closure {
+    const NAME: &str = "closure";
+}
+
+/// Returns whether the watcher has shut the clients of the local server out. Hooks leave users and `maxmemory` alone then.
+pub(crate) async fn is_closed(workload: Option<&Workload>) -> bool {
+    match workload {
+        Some(workload) => Closure::read(workload).await.is_some(),
+        None => false,
+    }
+}
+
 /// What an action wants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Task {
@@ -90,6 +117,9 @@ pub(crate) struct Request {
     pub task: Task,
     /// Another folder of the bucket to restore from.
     pub path: Option<String>,
+    /// Whether a restore deletes the present data first.
+    #[serde(default)]
+    pub in_place: bool,
     pub made: Timestamp,
     /// Until when the action waits. A later failure is shown in the status instead.
     pub awaited: Timestamp,
@@ -106,6 +136,9 @@ pub(crate) struct Job {
     /// The backup that it makes. For a restore, that is the one with the replaced data.
     pub backup: Option<Timestamp>,
     pub progress: String,
+    /// Whether a restore in place may have deleted the data.
+    #[serde(default)]
+    pub emptied: bool,
     /// Whether the data may have been replaced.
     pub switched: bool,
     /// When it ended, and what it did or why it failed.
@@ -117,6 +150,7 @@ impl Job {
         let data = match self.request.task {
             Task::Create | Task::Verify(_) => "",
             _ if self.switched => "; the data may or may not have been replaced: restore again",
+            _ if self.emptied => "; the application goes back to the previous data by itself",
             Task::Restore(_) | Task::Replay(..) => "; the data was not replaced",
         };
         self.end
@@ -143,6 +177,10 @@ pub(crate) struct State {
     pub job: Option<Job>,
     /// Why the store cannot be read, or scheduled work fails.
     pub trouble: Option<String>,
+    /// Whether this unit is undoing an interrupted restore in place.
+    pub is_undoing: bool,
+    /// Why an interrupted restore in place cannot be undone.
+    pub undo_trouble: Option<String>,
     /// Id and size of this application's newest backup.
     pub newest: Option<(Timestamp, u64)>,
     /// From when on the next backup is late.
@@ -190,18 +228,31 @@ impl State {
             Some(_) => None,
         });
         let notes = [
-            job,
             self.broken
                 .map(|id| format!("backup {id} cannot be restored: see list-backups")),
+            job,
             self.is_late(now)
                 .then(|| "the scheduled backup is late".to_owned()),
             self.is_log_late(now)
                 .then(|| "the log in the store is behind".to_owned()),
-            self.trouble.as_ref().map(|why| format!("backups: {why}")),
+            (self.trouble.as_ref())
+                .map(|why| format!("backups: {}", planner::one_line(why, BACKUP_REASON_MAX))),
         ];
         notes
             .into_iter()
             .flatten()
             .reduce(|all, next| format!("{all}; {next}"))
+    }
+
+    /// Returns what the unit's status says while its clients are shut out. Nothing else about backups matters then.
+    pub fn note_while_closed(&self) -> String {
+        let why = self.undo_trouble.as_ref();
+        match why.map(|why| planner::one_line(why, BACKUP_REASON_MAX)) {
+            Some(why) => format!("clients are shut out; cannot undo a restore: {why}"),
+            None if self.is_undoing => {
+                "clients are shut out while an interrupted restore is undone".to_owned()
+            }
+            None => "clients are shut out during a restore in place".to_owned(),
+        }
     }
 }

@@ -2,33 +2,41 @@
 //!
 //! The data reaches the primary as ordinary writes to unused databases, and one transaction puts it in place. No
 //! process restarts and no role changes, so each server has either the old or the restored data at every moment.
+//! Where that has no room, `in_place` takes over after the check.
 
 use std::{collections::BTreeMap, io};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::{
     create,
     drill::{free_memory, with_server},
+    in_place, room,
     service::Worker,
 };
-use crate::limits::{
-    BACKUP_PAUSE_MIN, BACKUP_POLL, LOG_DOWNLOADS, RESTORE_CONFIRM_LIMIT, RESTORE_MEMORY_PERCENT,
-};
-use backup::{Backup, Catalog, Checksum, Log, Moment, Occasion, Store, limits::PART_BYTES};
-use planner::bytes;
+use crate::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, LOG_DOWNLOADS, RESTORE_CONFIRM_LIMIT};
+use backup::{Backup, Catalog, Checksum, Facts, Log, Moment, Occasion, Store, limits::PART_BYTES};
+use planner::{bytes, numbers::copies::Way};
 use valkey::{
+    ServerClient,
     aof::Times,
-    import::{DataClient, PrivateClient, Restore, memory_limit},
+    import::{DataClient, ImportError, InPlace, PrivateClient, Restore},
     limits::DATABASES_MAX,
     rdb::{Reader, Summary},
 };
 use workload::{
     Backend as _, DataFile, Layout, Scratch, limits::FREE_SPACE_MARGIN_BYTES, machine::now,
 };
+
+/// Why a snapshot with only a part of the data is refused.
+pub(super) const PARTIAL: &str = "it is from the middle of a restore in place, and has only a part of the data: choose another time";
+
+/// What an operator can do if two data sets do not fit.
+const IN_PLACE: &str = "or add in-place=true, which shuts clients out during the restore";
 
 /// Reads a backup from the store.
 pub(super) struct Download<'a> {
@@ -46,6 +54,15 @@ impl<'a> Download<'a> {
             store,
             backup,
             checksum: Checksum::default(),
+        }
+    }
+
+    /// Reads the whole backup, and returns its content if that is intact.
+    pub async fn check(&mut self) -> anyhow::Result<Summary> {
+        let content = content(self.reader("checked")).await?;
+        match mismatch(self.backup, &self.checksum, &content.keys) {
+            Some(problem) => bail!(problem),
+            None => Ok(content),
         }
     }
 
@@ -98,6 +115,7 @@ pub(super) fn mismatch(
 
 async fn content(mut reader: Reader<'_>) -> anyhow::Result<Summary> {
     reader.check().await?;
+    ensure!(!reader.summary.is_partial, PARTIAL);
     Ok(reader.summary)
 }
 
@@ -106,19 +124,13 @@ pub(super) async fn from_backup(
     worker: &Worker,
     store: &Store,
     backup: &Backup,
+    in_place: bool,
 ) -> anyhow::Result<String> {
     let mut download = Download::new(worker, store, backup);
-    let content = content(download.reader("checked")).await?;
-    if let Some(problem) = mismatch(backup, &download.checksum, &content.keys) {
-        anyhow::bail!(problem);
-    }
-    let done = Box::pin(replace(
-        worker,
-        &content,
-        backup.bytes.unwrap_or(0),
-        download.reader("copied"),
-    ))
-    .await?;
+    let content = download.check().await?;
+    check_space(worker, backup.bytes.unwrap_or(0)).await?;
+    let snapshot = download.reader("copied");
+    let done = Box::pin(replace(worker, &content, &backup.facts, snapshot, in_place)).await?;
     Ok(format!("restored backup {}{done}", backup.id))
 }
 
@@ -128,10 +140,11 @@ pub(super) async fn from_log(
     store: &Store,
     moment: Moment,
     source: Option<&str>,
+    in_place: bool,
 ) -> anyhow::Result<String> {
     let log = find_log(worker, store, moment, source).await?;
     let scratch = Scratch::new(&worker.workload)?;
-    download_log(worker, store, &log, moment, &scratch).await?;
+    download_log(worker, &store.patient()?, &log, moment, &scratch).await?;
     replay(worker, &scratch).await?;
     let file = &DataFile::open(&scratch.path(Layout::SNAPSHOT))?;
     drop(scratch);
@@ -143,7 +156,21 @@ pub(super) async fn from_log(
         reader(worker, verb, size, parts.map_ok(Bytes::from))
     };
     let content = content(snapshot("checked")).await?;
-    let done = Box::pin(replace(worker, &content, size, snapshot("copied"))).await?;
+    check_space(worker, size).await?;
+    let facts = Facts {
+        source: log.source.clone(),
+        // The throw-away server has neither a backlog nor clients.
+        overhead_bytes: Some(0),
+        ..Facts::default()
+    };
+    let done = Box::pin(replace(
+        worker,
+        &content,
+        &facts,
+        snapshot("copied"),
+        in_place,
+    ))
+    .await?;
     let reached = log
         .window
         .filter(|_| moment == Moment::Latest)
@@ -274,64 +301,95 @@ async fn check_space(worker: &Worker, size: u64) -> anyhow::Result<()> {
 async fn replace(
     worker: &Worker,
     content: &Summary,
-    size: u64,
+    facts: &Facts,
     snapshot: Reader<'_>,
+    in_place: bool,
 ) -> anyhow::Result<String> {
-    let (primary, info) = worker.primary().await?;
+    let (primary, _) = worker.primary().await?;
     let target = DataClient::of_server(&primary);
-    let limit = memory_limit(info.max_memory_bytes, worker.setup().settings.memory_bytes);
-    let limit = limit.unwrap_or(u64::MAX) / 100 * RESTORE_MEMORY_PERCENT;
-    let mut restore = Restore::prepare(
-        &target,
-        content,
-        worker.setup().settings.databases.into(),
-        limit,
-    )
-    .await?;
-    let present = target.facts().await?;
-    let (needed, room) = (
-        content.memory_bytes.unwrap_or(size),
-        limit.saturating_sub(present.bytes),
-    );
-    ensure!(
-        needed <= room,
-        "it needs {} of memory in addition to the present data, but only {} are available: raise option `maxmemory`, delete data, or restore into a new application",
-        bytes(needed),
-        bytes(room)
-    );
-    check_space(worker, size).await?;
+    target.check_format(content).await?;
+    let claim = InPlace::claim(&target, in_place).await?;
+    let room = room::assess(worker, &target, content, facts).await?;
+    match room.way {
+        Way::TooLarge => bail!(room.obstacle),
+        Way::Beside if !in_place => {
+            let limit = room.memory.beside_limit_bytes();
+            Box::pin(beside(worker, &primary, content, snapshot, limit)).await
+        }
+        // Without data, there is nothing that clients could use meanwhile.
+        Way::InPlace if !in_place && has_data(&target).await? => {
+            bail!("{}, {IN_PLACE}", room.obstacle)
+        }
+        Way::Beside | Way::InPlace => {
+            let work = in_place::replace(worker, &primary, &claim, &room, content, snapshot);
+            claim.holding(Box::pin(work)).await
+        }
+    }
+}
 
-    let preserved = if present.total() > 0 || present.has_functions {
-        let id = create::run(worker, Occasion::BeforeRestore).await;
-        format!(
-            "; the previous data is in backup {}",
-            id.context("cannot preserve the present data")?
-        )
-    } else {
-        String::new()
-    };
-    restore.copy(snapshot).await?;
-
-    let replicas = primary
-        .info()
-        .await?
-        .replicas
-        .iter()
-        .filter(|it| it.is_streaming())
-        .count();
+async fn beside(
+    worker: &Worker,
+    primary: &ServerClient,
+    content: &Summary,
+    snapshot: Reader<'_>,
+    memory_limit_bytes: u64,
+) -> anyhow::Result<String> {
+    let target = DataClient::of_server(primary);
+    let databases = worker.setup().settings.databases.into();
+    let mut restore = Restore::prepare(&target, content, databases, memory_limit_bytes).await?;
+    let previous = preserve(worker, &target).await?;
+    restore.copy(snapshot).await.map_err(|error| match error {
+        ImportError::NoMemory => anyhow!("{error}, {IN_PLACE}"),
+        other => other.into(),
+    })?;
+    let keys = restore.keys().await?;
     worker.progress("switching");
     worker.job(|job| job.switched = true);
     worker.save().await?;
+    let replicas = streaming_replicas(primary).await?;
     restore.switch().await?;
+    confirm(&target, replicas).await?;
+    Ok(report(keys, previous))
+}
+
+async fn has_data(target: &DataClient) -> anyhow::Result<bool> {
+    let present = target.content().await?;
+    Ok(present.total() > 0 || present.has_functions)
+}
+
+/// Backs up the present data, if there is any.
+pub(super) async fn preserve(
+    worker: &Worker,
+    target: &DataClient,
+) -> anyhow::Result<Option<Timestamp>> {
+    if !has_data(target).await? {
+        return Ok(None);
+    }
+    let id = Box::pin(create::run(worker, Occasion::BeforeRestore)).await;
+    id.map(Some).context("cannot preserve the present data")
+}
+
+pub(super) async fn streaming_replicas(primary: &ServerClient) -> anyhow::Result<usize> {
+    let replicas = primary.info().await?.replicas;
+    Ok(replicas.iter().filter(|it| it.is_streaming()).count())
+}
+
+/// Waits until so many replicas have the restored data.
+pub(super) async fn confirm(target: &DataClient, replicas: usize) -> anyhow::Result<()> {
     let begun = Instant::now();
-    while !restore.wait(replicas).await? {
+    while !target.wait(replicas).await? {
         ensure!(
             begun.elapsed() < RESTORE_CONFIRM_LIMIT,
             "not all replicas have confirmed it"
         );
     }
-    Ok(format!(
-        " with {} keys{preserved}",
-        content.keys.values().sum::<u64>()
-    ))
+    Ok(())
+}
+
+/// Returns the end of the report.
+pub(super) fn report(keys: u64, previous: Option<Timestamp>) -> String {
+    match previous {
+        Some(id) => format!(" with {keys} keys; the previous data is in backup {id}"),
+        None => format!(" with {keys} keys"),
+    }
 }

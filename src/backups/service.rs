@@ -11,7 +11,8 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::{
-    File as _, Job, Request, Settings, State, Task, chores, create, drill, restore, shipping,
+    File as _, Job, Request, Settings, State, Task, chores, create, drill, in_place, restore,
+    shipping,
 };
 use crate::{
     clients::{sentinel_client, server_client},
@@ -82,6 +83,7 @@ async fn serve(path: &Path) -> anyhow::Result<()> {
         () = worker.follow_files(path, &waker) => {}
         () = Box::pin(worker.work()) => {}
         () = Box::pin(shipping::run(&worker)) => {}
+        () = Box::pin(in_place::recover(&worker)) => {}
     }
     worker.tidy().await;
     Ok(())
@@ -164,7 +166,10 @@ impl Worker {
             if let Ok(setup) = Setup::read(&self.workload, path, Some(self.setup())).await {
                 self.setup.replace(setup);
             }
-            let note = Some(self.state.borrow().note(now()));
+            let note = {
+                let state = self.state.borrow();
+                Some((state.note(now()), state.note_while_closed()))
+            };
             if self.save().await.is_ok() && note != shown {
                 shown = note;
                 waker.wake("there is news of backups");
@@ -181,7 +186,7 @@ impl Worker {
                 request = self.next_request() => {
                     info!(task = %request.task, "Request taken");
                     let progress = "starting".to_owned();
-                    let job = Job { request: request.clone(), backup: None, progress, switched: false, end: None };
+                    let job = Job { request: request.clone(), backup: None, progress, emptied: false, switched: false, end: None };
                     self.state.borrow_mut().job = Some(job);
                     let result = Box::pin(self.handle(&request)).await.map_err(|it| text_of(&it));
                     info!(task = %request.task, ?result, "Request ended");
@@ -228,12 +233,15 @@ impl Worker {
                 ))
             }
             Task::Verify(id) => match drill::run(self, &store, &backup(id).await?).await? {
-                None => Ok(format!("backup {id} can be restored")),
-                Some(problem) => Err(anyhow::Error::msg(problem)),
+                Ok(verdict) => Ok(format!("backup {id} {verdict}")),
+                Err(problem) => Err(anyhow::Error::msg(problem)),
             },
-            Task::Restore(id) => restore::from_backup(self, &store, &backup(id).await?).await,
+            Task::Restore(id) => {
+                let backup = backup(id).await?;
+                restore::from_backup(self, &store.patient()?, &backup, request.in_place).await
+            }
             Task::Replay(moment, source) => {
-                restore::from_log(self, &store, *moment, source.as_deref()).await
+                restore::from_log(self, &store, *moment, source.as_deref(), request.in_place).await
             }
         }
     }

@@ -9,7 +9,7 @@ use tracing::warn;
 
 use crate::{
     apply,
-    backups::{File as _, Settings, State},
+    backups::{Closure, File as _, Settings, State},
     context::Context,
     observe,
 };
@@ -78,6 +78,10 @@ pub async fn keep(ctx: &mut Context) -> anyhow::Result<()> {
             ctx.rejected_options
                 .push(format!("cannot configure backups: {error:#}"));
         }
+    }
+    if Closure::read(&workload).await.is_some() {
+        let state = State::read(&workload).await.unwrap_or_default();
+        note = Some(state.note_while_closed());
     }
     ctx.backup_note = note;
     Ok(())

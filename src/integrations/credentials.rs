@@ -42,6 +42,10 @@ pub async fn apply_users(ctx: &mut Context) {
         drop(restore_login(ctx, &secret.current).await);
         return;
     }
+    // The users would get their access back. The watcher wakes the charm when the restore has ended.
+    if crate::backups::is_closed(ctx.workload.as_ref()).await {
+        return;
+    }
     match apply(ctx, &secret).await {
         Ok(()) => {
             info!(number = secret.number, "Applied the new passwords");

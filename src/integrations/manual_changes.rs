@@ -25,6 +25,7 @@ use planner::{Observation, peer_data::UnitState};
 use valkey::{
     ServerClient,
     configuration::{PeerTls, added_users, is_client_user, is_declared, tls_settings, user_in},
+    import::access::is_restoring,
 };
 use workload::{Backend as _, Workload};
 
@@ -97,13 +98,6 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) {
             "Cannot check for changed settings"
         ),
     }
-}
-
-/// Returns whether a restore has shut the clients out, given the users of a server. They are not the true ones then.
-pub(crate) fn is_restoring(users: &str) -> bool {
-    users
-        .lines()
-        .any(|line| user_in(line) == "charmed-restoring")
 }
 
 /// Restores the charm's own users, and returns a note for each one that the server refuses.

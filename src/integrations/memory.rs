@@ -108,6 +108,10 @@ async fn update(
     else {
         return Ok(None);
     };
+    // A restore in place has lifted the limits, and the servers have only a part of the data.
+    if crate::backups::is_closed(Some(workload)).await {
+        return Ok(None);
+    }
     let before = recorded(workload).await;
     let mut limit = budget.data;
     if ctx.options.max_memory == MemoryLimit::Auto {

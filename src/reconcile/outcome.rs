@@ -151,7 +151,13 @@ pub(super) async fn show(
                 None => Vec::new(),
             };
             let missed = sets.iter().any(StalePrimary::may_be_missed);
-            status::with_preserved(status::of_unit(ctx, seen, plan), &seen.me, missed)
+            let mut unit = status::of_unit(ctx, seen, plan);
+            if unit.kind == StatusKind::Active
+                && crate::backups::is_closed(ctx.workload.as_ref()).await
+            {
+                unit.kind = StatusKind::Maintenance;
+            }
+            status::with_preserved(unit, &seen.me, missed)
         }
     };
     let version = async {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use tokio::time::sleep;
 
-use crate::{integrations::manual_changes::is_restoring, limits::WATCH_PERIOD};
-use valkey::configuration::added_users;
+use crate::limits::WATCH_PERIOD;
+use valkey::{configuration::added_users, import::access::is_restoring};
 use workload::{Backend as _, Workload};
 
 use super::{local_server::News, wake::Waker};

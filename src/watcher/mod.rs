@@ -13,6 +13,7 @@
 //! - kills a primary that froze and was replaced,
 //! - reserves connections for the charm when clients use all of theirs,
 //! - makes a replica promotable if no hook does,
+//! - shuts clients out during a restore in place,
 //! - measures how long a failover took,
 //! - directs clients to the new primary on Kubernetes,
 //! - serves metrics, if anybody wants them, and
@@ -35,6 +36,7 @@ mod local_server;
 mod metrics;
 mod promotable;
 mod promotion;
+mod restoring;
 mod room;
 mod scripts;
 mod sentinels;
@@ -127,6 +129,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(fast_failover::guard(&credentials, &server, &heartbeat)) => {}
         () = Box::pin(flow_control::guard(server.news())) => {}
         () = scripts::guard(server.news()) => {}
+        () = Box::pin(restoring::guard(&workload, server.news(), &waker)) => {}
         () = room::guard(Service::Server, &file.address, &credentials, &waker) => {}
         () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
         () = metrics::serve(&file, &workload, &credentials) => {}

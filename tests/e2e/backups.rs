@@ -2,8 +2,9 @@
 
 use std::{
     fs,
+    net::SocketAddr,
     process::Command,
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -20,7 +21,7 @@ use testkit::{
         self, Fields, Relay, SECRET_KEY, Server, act, finish, list_until, now, service_process,
         time_at, with,
     },
-    wire::{Reply, info_field},
+    wire::{Reply, Wire, info_field},
     writers::Writers,
 };
 
@@ -242,14 +243,8 @@ fn a_restore_checks_first_and_can_be_undone() {
         &unit.host,
         "--rdb",
     ]);
-    assert!(
-        cli.arg(server.file(foreign))
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
-    let mut bytes = fs::read(server.file(foreign)).unwrap();
+    let mut bytes = cli.arg("-").output().unwrap().stdout;
+    fs::write(server.file(foreign), &bytes).unwrap();
     call(&model, &unit, &["SET", "key", "third"]);
 
     refused(&model, "restore", "give either");
@@ -290,6 +285,16 @@ fn a_restore_checks_first_and_can_be_undone() {
         &format!("restore backup-id={foreign}"),
         "of memory in addition to the present data",
     );
+    let drill = act(&model, UNIT, "verify-backup wait=90").unwrap();
+    assert!(
+        drill["message"]
+            .as_str()
+            .unwrap()
+            .contains("with in-place=true"),
+        "{drill}"
+    );
+    let deleted = act(&model, UNIT, &format!("delete-backup backup-id={foreign}"));
+    assert!(deleted.unwrap_err().contains("add source=unknown"));
     limit("");
     assert_eq!(
         (
@@ -309,6 +314,12 @@ fn a_restore_checks_first_and_can_be_undone() {
     );
     finish(&model, UNIT, &format!("restore backup-id={previous}")).unwrap();
     assert_eq!(value(), "third");
+    act(
+        &model,
+        UNIT,
+        &format!("delete-backup backup-id={foreign} source=unknown"),
+    )
+    .unwrap();
 }
 
 /// Appends numbers to a list for three seconds, and notes when each was sent and when it was acknowledged.
@@ -524,18 +535,39 @@ fn data_set(model: &Model) -> String {
     })
 }
 
-fn interrupt_restores(cases: &[(&str, &str)]) {
-    let model = Model::new().detecting().with_units(3);
-    let server = Server::beside(&model);
+/// Makes the store close all connections for a while. The relay must have stalled.
+fn outage(relay: &Relay, length: Duration) {
+    relay.is_cut.store(true, Ordering::Relaxed);
+    thread::sleep(length);
+    relay.allow(i64::MAX);
+    relay.is_cut.store(false, Ordering::Relaxed);
+}
+
+/// Gives the application a store behind a relay.
+fn relayed_store(model: &Model) -> (Server, Arc<Relay>) {
+    let server = Server::beside(model);
     let relay = Relay::to(&server);
+    let endpoint = format!("https://{}", relay.address);
     stores::configure(
-        &model,
-        &with(
-            &server.fields,
-            &[("endpoint", &format!("https://{}", relay.address))],
-        ),
+        model,
+        &with(&server.fields, &[("endpoint", &endpoint)]),
         &ONLY_BY_HAND,
     );
+    (server, relay)
+}
+
+/// Starts an action, and waits until so many bytes have gone to the store or come from there.
+fn stall(model: &Model, relay: &Relay, unit: &str, action: &str, bytes: i64) {
+    relay.allow(bytes);
+    act(model, unit, &format!("{action} wait=0")).unwrap();
+    model.wait_until("the relay stalls", A_UNIT * 3, || {
+        relay.is_stalled().then_some(()).ok_or_else(String::new)
+    });
+}
+
+fn interrupt_restores(cases: &[(&str, &str)]) {
+    let model = Model::new().detecting().with_units(3);
+    let (server, relay) = relayed_store(&model);
     fill(&model, &model.settled(3, A_UNIT).primary, "new");
     let id = finish(&model, UNIT, "create-backup").unwrap();
     for &(step, victim) in cases {
@@ -546,15 +578,18 @@ fn interrupt_restores(cases: &[(&str, &str)]) {
         fill(&model, &settled.primary, "old");
         assert_eq!(data_set(&model), "old");
         // The backup is read, the present data is written, and the backup is read again.
-        relay.allow(match step {
+        let bytes = match step {
             "check" => BYTES / 2,
             "preserve" => BYTES * 3 / 2,
             _ => BYTES * 29 / 10,
-        });
-        act(&model, &own.name, &format!("restore backup-id={id} wait=0")).unwrap();
-        model.wait_until(step, A_UNIT, || {
-            relay.is_stalled().then_some(()).ok_or_else(String::new)
-        });
+        };
+        stall(
+            &model,
+            &relay,
+            &own.name,
+            &format!("restore backup-id={id}"),
+            bytes,
+        );
         // A hook can run meanwhile.
         shows(&model, &own.name, "restoring backup");
         if step == "switch" {
@@ -573,9 +608,7 @@ fn interrupt_restores(cases: &[(&str, &str)]) {
             "replica" => kill(replica),
             _ => {
                 assert_eq!(server.uploads(), usize::from(step == "preserve"));
-                relay.is_cut.store(true, Ordering::Relaxed);
-                shows(&model, &own.name, "failed: see list-backups");
-                relay.is_cut.store(false, Ordering::Relaxed);
+                outage(&relay, Duration::from_secs(5));
             }
         }
         signal(slow, Signal::CONT);
@@ -589,6 +622,10 @@ fn interrupt_restores(cases: &[(&str, &str)]) {
             data_set(&model),
         );
         println!("{victim} lost at the step {step}: {found} data; {report}");
+        assert!(
+            victim != "store" || list["request"]["status"] == "finished",
+            "{report}"
+        );
         if !report.contains("may or may not") {
             assert_eq!(
                 found,
@@ -629,6 +666,205 @@ fn a_restore_can_be_interrupted_in_every_other_way() {
         ("switch", "service"),
         ("switch", "replica"),
     ]);
+}
+
+#[test]
+fn a_backup_outlasts_a_store_that_is_away_for_a_minute() {
+    let model = Model::deployed(1);
+    let ((server, relay), unit) = (relayed_store(&model), model.unit(UNIT));
+    fill(&model, &unit, "new");
+    // More than the parts on their way and the sockets hold, so that the server waits, and ends its snapshot.
+    let more = "for i = 401, 1000 do redis.call('COPY', 1, i) end";
+    call(&model, &unit, &["EVAL", more, "0"]);
+    stall(&model, &relay, UNIT, "create-backup", BYTES / 10);
+    outage(&relay, Duration::from_secs(60));
+    let list = list_until(&model, UNIT, |it| it["request"]["status"] != "in progress");
+    assert_eq!(list["request"]["status"], "finished", "{list}");
+    assert_eq!((backups(&list).len(), server.uploads()), (1, 0));
+    assert_eq!(list["backups"][0]["keys"], 1000);
+    finish(&model, UNIT, "verify-backup").unwrap();
+}
+
+/// `maxmemory`, of which a server with a data set of [`fill`] uses more than nine tenths.
+const NEARLY_FULL: &str = "28000000";
+
+/// Deploys an application that evicts keys, with a client's user, and makes a backup of the data set `new`.
+fn nearly_full() -> (Model, Server, Arc<Relay>, String) {
+    let model = Model::new().detecting();
+    let options = [
+        ("maxmemory", NEARLY_FULL),
+        ("maxmemory-policy", "allkeys-lru"),
+        ("repl-backlog-size", "1mb"),
+        ("databases", "1"),
+    ];
+    model.deploy(3, &options);
+    let primary = model.settled(3, A_UNIT * 3).primary;
+    let (server, relay) = relayed_store(&model);
+    call(
+        &model,
+        &primary,
+        &["ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all"],
+    );
+    hooks::hook(&model, &primary.name);
+    for unit in model.units() {
+        hooks::hook(&model, &unit.name);
+    }
+    fill_slowly(&model, &primary, "new");
+    let id = finish(&model, UNIT, "create-backup").unwrap();
+    (model, server, relay, id)
+}
+
+/// As [`fill`], without a buffer of the size of all data.
+fn fill_slowly(model: &Model, primary: &Unit, name: &str) {
+    let noise = std::iter::repeat_with(fastrand::alphanumeric).take(50_000);
+    let value: String = name.chars().chain(noise).collect();
+    for key in 1..=400 {
+        call(model, primary, &["SET", &key.to_string(), &value]);
+    }
+}
+
+/// Returns what a client gets when it reads.
+fn read_as_client(unit: &Unit) -> String {
+    let at = SocketAddr::new(unit.address, valkey::limits::SERVER_PORT);
+    let reply = Wire::connect(at, "app", "secret", A_UNIT)
+        .and_then(|mut it| it.call(&["GETRANGE", "400", "0", "2"]));
+    match reply {
+        Ok(Reply::Text(text) | Reply::Refused(text)) => text,
+        other => format!("{other:?}"),
+    }
+}
+
+/// Waits until all units have the data set `name`, their limit and their clients back.
+fn is_open_with(model: &Model, name: &str) {
+    for unit in model.units() {
+        model.wait_until("clients have access", A_UNIT * 2, || {
+            let found = read_as_client(&unit);
+            (found == name).then_some(()).ok_or(found)
+        });
+    }
+    assert_eq!(data_set(model), name);
+    for unit in model.units() {
+        let limit = call(model, &unit, &["CONFIG", "GET", "maxmemory"]);
+        assert_eq!(limit.field("maxmemory").as_deref(), Some(NEARLY_FULL));
+        assert_eq!(call(model, &unit, &["DBSIZE"]), Reply::Number(400));
+    }
+}
+
+/// The backup is read, the present data is written and read, and the backup is read again.
+const UNTIL_LOADING: i64 = BYTES * 39 / 10;
+
+#[test]
+fn a_nearly_full_application_is_restored_in_place() {
+    let (model, _server, relay, id) = nearly_full();
+    let settled = model.settled(3, A_UNIT);
+    fill_slowly(&model, &settled.primary, "old");
+    let info = call(&model, &settled.primary, &["INFO"]).text().unwrap();
+    let used: u64 = info_field(&info, "used_memory").unwrap().parse().unwrap();
+    println!("the primary uses {used} of {NEARLY_FULL} bytes");
+    assert!(used > NEARLY_FULL.parse::<u64>().unwrap() / 10 * 9);
+    assert_eq!(data_set(&model), "old");
+    let restore = format!("restore backup-id={id}");
+    refused(&model, &restore, "add in-place=true");
+    finish(&model, UNIT, "verify-backup").unwrap();
+    assert_eq!(
+        list_until(&model, UNIT, |_| true)["backups"][0]["restore"],
+        "in-place"
+    );
+
+    let own = &settled.replicas[0].name;
+    stall(
+        &model,
+        &relay,
+        own,
+        &format!("{restore} in-place=true"),
+        UNTIL_LOADING,
+    );
+    for unit in model.units() {
+        shows(&model, &unit.name, "clients are shut out");
+        hooks::hook(&model, &unit.name);
+        assert!(read_as_client(&unit).starts_with("NOPERM"));
+    }
+    relay.allow(i64::MAX);
+    let list = list_until(&model, own, |it| it["request"]["status"] != "in progress");
+    let report = list["request"]["message"].as_str().unwrap();
+    assert!(
+        report.contains("with 400 keys; the previous data"),
+        "{report}"
+    );
+    is_open_with(&model, "new");
+
+    // An application without data needs no permission.
+    call(&model, &settled.primary, &["FLUSHALL", "ASYNC"]);
+    let previous = list["request"]["backup-id"].as_str().unwrap();
+    finish(&model, UNIT, &format!("restore backup-id={previous}")).unwrap();
+    assert_eq!(read_as_client(&settled.primary), "old");
+    is_open_with(&model, "old");
+
+    // The data fits, but not together with what a server needs for itself.
+    model.configure(&[("maxmemory", "24500000")]);
+    hooks::hook(&model, &settled.primary.name);
+    let done = act(&model, UNIT, &format!("{restore} in-place=true wait=90")).unwrap();
+    assert!(
+        done["message"]
+            .as_str()
+            .unwrap()
+            .contains("keys have been evicted since"),
+        "{done}"
+    );
+    model.settled(3, A_UNIT);
+}
+
+#[test]
+fn an_interrupted_restore_in_place_ends_with_the_previous_data() {
+    let (model, _server, relay, id) = nearly_full();
+    fill_slowly(&model, &model.settled(3, A_UNIT).primary, "old");
+    for (bytes, victim) in [
+        (BYTES * 3 / 2, "service"),
+        (UNTIL_LOADING, "service"),
+        (UNTIL_LOADING, "primary"),
+        (UNTIL_LOADING, "all servers"),
+    ] {
+        let settled = model.settled(3, A_UNIT * 2);
+        let own = &settled.replicas[0].name;
+        stall(
+            &model,
+            &relay,
+            own,
+            &format!("restore backup-id={id} in-place=true"),
+            bytes,
+        );
+        let victims = match victim {
+            "service" => vec![service_process(&model, own).unwrap()],
+            "primary" => vec![model.server_process(settled.primary.address)],
+            _ => hooks::server_processes(&model),
+        };
+        victims.into_iter().for_each(kill);
+        if bytes == UNTIL_LOADING {
+            model.wait_until("a unit undoes the restore", A_UNIT * 2, || {
+                let messages = model
+                    .units()
+                    .into_iter()
+                    .map(|it| it.message + "\n")
+                    .collect::<String>();
+                messages
+                    .contains("restore is undone")
+                    .then_some(())
+                    .ok_or(messages)
+            });
+            for unit in model.units() {
+                model.wait_until("clients are shut out", A_UNIT, || {
+                    let found = read_as_client(&unit);
+                    found.starts_with("NOPERM").then_some(()).ok_or(found)
+                });
+            }
+        }
+        relay.allow(i64::MAX);
+        model.settled(3, A_UNIT * 2);
+        is_open_with(&model, "old");
+        let list = list_until(&model, own, |it| !it.to_string().contains("in progress"));
+        println!("{victim} lost: {}", list["request"]["message"]);
+        assert_eq!(list["request"]["status"], "failed");
+    }
 }
 
 #[test]

@@ -76,6 +76,8 @@ pub struct Facts {
     pub offset: Option<u64>,
     /// Number of keys in each database.
     pub keys: Option<BTreeMap<u64, u64>>,
+    /// Memory that its server used for other things than data. The snapshot notes only the sum.
+    pub overhead_bytes: Option<u64>,
     /// The last attempt to load it.
     pub drill: Option<Drill>,
 }
@@ -87,6 +89,9 @@ pub struct Drill {
     pub at: Timestamp,
     /// Why the backup cannot be restored; `None` if it can.
     pub problem: Option<String>,
+    /// How its application could have restored it at that time, if that is known.
+    #[serde(default)]
+    pub way: Option<String>,
 }
 
 /// A backup, finished or not.

@@ -215,6 +215,7 @@ mod tests {
                     Occasion::Scheduled
                 },
                 drill: "vf".contains(letter).then(|| Drill {
+                    way: None,
                     at: day(number),
                     problem: (letter == 'f').then(String::new),
                 }),

@@ -6,7 +6,10 @@
 //! before that, the data set does not change. [`MARK`] distinguishes the databases of an import from those of
 //! applications.
 
+pub mod access;
+mod in_place;
 mod restore;
+mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,16 +19,28 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connection, Login, list_of, number_of, text_of};
 use crate::limits::{
-    CLIENT_LIST_BYTES_MAX, IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT,
-    IMPORT_KEYS_MAX, IMPORT_PATIENCE, IMPORT_REPORT_PERIOD, IMPORT_RETRY, LEASE_KEY,
+    CHARM_KEYS, CLIENT_LIST_BYTES_MAX, IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES,
+    IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX, IMPORT_PATIENCE, IMPORT_REPORT_PERIOD, IMPORT_RETRY,
+    LEASE_KEY,
 };
-use crate::rdb::RdbError;
-use crate::{Endpoint, InternalUser, ServerClient, ValkeyError};
+use crate::rdb::{RdbError, Summary, plain_bytes_of};
+use crate::{Endpoint, InternalUser, ServerClient, ValkeyError, Version};
 
+pub use in_place::{InPlace, Stage};
 pub use restore::{PrivateClient, Restore};
+use staging::Staging;
 
 /// Name of the one connection that may write to marked databases.
 const WRITER: &str = "charm-import";
+
+/// Its name while it undoes an interrupted restore in place.
+const UNDOER: &str = "charm-undo";
+
+/// Key in database 0 that exists for as long as a restore in place shuts clients out.
+pub const CLOSED: &str = "__valkey-operator__:closed";
+
+/// Key in database 0 that exists for as long as a restore in place has only a part of the data.
+pub const PARTIAL: &str = "__valkey-operator__:partial";
 
 /// Key that marks a database with an unfinished copy.
 pub const MARK: &str = "__valkey-operator__:import";
@@ -45,6 +60,14 @@ pub enum ImportError {
     /// Another connection is writing a copy.
     #[error("another restore or import is running")]
     Busy,
+    /// A restore in place has not ended.
+    #[error(
+        "a restore in place is running or being undone: wait until the status no longer shows it"
+    )]
+    Unfinished,
+    /// The copy would exceed its memory limit.
+    #[error("the primary ran out of memory meanwhile: raise option `maxmemory`")]
+    NoMemory,
     /// The copy may be incomplete.
     #[error("{0} meanwhile")]
     Disturbed(&'static str),
@@ -67,6 +90,7 @@ pub enum ImportError {
 
 /// Facts about the data set of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct DataFacts {
     /// Number of keys in each database that is not empty, without the charm's own keys.
     pub keys: BTreeMap<u64, u64>,
@@ -74,13 +98,25 @@ pub struct DataFacts {
     pub left_behind: BTreeSet<u64>,
     /// Used memory in bytes.
     pub bytes: u64,
+    /// The part of that which is not data: what an empty server needs, the backlog and buffers.
+    pub overhead_bytes: u64,
+    /// The part of the overhead that does not count towards the limit.
+    pub uncounted_bytes: u64,
+    /// By how much the backlog can still grow, in bytes.
+    pub backlog_growth_bytes: u64,
+    /// Number of keys that the server has evicted since its start.
+    pub evicted_keys: u64,
+    /// Whether the used memory includes deleted data.
+    pub is_freeing: bool,
+    /// Whether a restore in place has not ended.
+    pub is_restoring: bool,
     /// Memory limit in bytes; 0 if there is none.
     pub limit_bytes: u64,
     /// Whether it has libraries of functions.
     pub has_functions: bool,
     /// Whether cluster mode is enabled. The server then has only a part of the data.
     pub in_cluster: bool,
-    /// Whether the data set is incomplete because the server is loading it or is a replica out of sync.
+    /// Whether the data set is incomplete because the server is loading or restoring it, or is a replica out of sync.
     pub incomplete: bool,
     /// Indicates writes: the time of the last snapshot, and the number of changes since. A snapshot changes both.
     pub writes: (u64, u64),
@@ -93,6 +129,18 @@ impl DataFacts {
     #[must_use]
     pub fn total(&self) -> u64 {
         self.keys.values().sum()
+    }
+
+    /// Returns the memory that the data takes, in bytes.
+    #[must_use]
+    pub const fn data_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.overhead_bytes)
+    }
+
+    /// Returns the memory that counts towards the limit, in bytes.
+    #[must_use]
+    pub const fn counted_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.uncounted_bytes)
     }
 }
 
@@ -142,11 +190,22 @@ impl DataClient {
     }
 
     /// As [`Self::facts`], without the calls of write commands.
-    async fn content(&self) -> Result<DataFacts, ValkeyError> {
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn content(&self) -> Result<DataFacts, ValkeyError> {
         let mut facts = facts_in(&self.info().await?);
         for database in facts.keys.clone().into_keys() {
             self.select(database).await?;
-            let own = self.count("EXISTS", cmd("EXISTS").arg(LEASE_KEY)).await?;
+            let mut own = self.count("EXISTS", cmd("EXISTS").arg(LEASE_KEY)).await?;
+            if database == 0 {
+                let closed = self.count("EXISTS", cmd("EXISTS").arg(CLOSED)).await?;
+                let partial = self.count("EXISTS", cmd("EXISTS").arg(PARTIAL)).await?;
+                own += closed + partial;
+                facts.is_restoring = closed + partial > 0;
+                facts.incomplete |= partial > 0;
+            }
             if database > 0 && self.count("EXISTS", cmd("EXISTS").arg(MARK)).await? > 0 {
                 facts.left_behind.insert(database);
                 facts.keys.remove(&database);
@@ -237,11 +296,28 @@ fn facts_in(text: &str) -> DataFacts {
         let keys = counts.split(',').next()?.trim().parse().ok()?;
         Some((database.parse().ok()?, keys))
     });
+    let sum = |names: &[&str]| {
+        let numbers = names.iter().filter_map(|name| number(name));
+        numbers.fold(0, u64::saturating_add)
+    };
     DataFacts {
         keys: keys.collect(),
         left_behind: BTreeSet::new(),
         // This includes overhead such as key tables and expiry times.
         bytes: number("used_memory").unwrap_or(0),
+        overhead_bytes: sum(&[
+            "used_memory_startup",
+            "mem_replication_backlog",
+            "mem_clients_slaves",
+            "mem_clients_normal",
+            "mem_aof_buffer",
+        ]),
+        uncounted_bytes: sum(&["mem_not_counted_for_evict"]),
+        backlog_growth_bytes: sum(&["repl_backlog_size"])
+            .saturating_sub(sum(&["mem_replication_backlog"])),
+        evicted_keys: sum(&["evicted_keys"]),
+        is_freeing: number("lazyfree_pending_objects") > Some(0),
+        is_restoring: false,
         limit_bytes: number("maxmemory").unwrap_or(0),
         has_functions: number("number_of_libraries") > Some(0),
         in_cluster: is("cluster_enabled", "1"),
@@ -259,45 +335,57 @@ fn facts_in(text: &str) -> DataFacts {
 /// An import in progress.
 pub struct Import<'a> {
     source: &'a DataClient,
-    target: &'a DataClient,
-    /// Pairs of a database to be replaced and the database that receives its copy.
-    places: Vec<(u64, u64)>,
+    /// The databases of the source server that have data.
+    databases: Vec<u64>,
+    staging: Staging<'a>,
 }
 
 impl<'a> Import<'a> {
-    /// Selects the databases for the copy, and deletes what an interrupted import left behind.
+    /// As [`Self::begin_within`], with the primary's `maxmemory` as the limit.
     ///
     /// # Errors
     ///
-    /// [`ImportError::NoDatabase`] if there are not enough unused databases, [`ImportError::Target`] if a command fails.
+    /// As [`Self::begin_within`].
     pub async fn begin(
         source: &'a DataClient,
         target: &'a DataClient,
         from: &DataFacts,
         databases: u64,
     ) -> Result<Self, ImportError> {
-        target.claim().await?;
-        target.clear_remains().await?;
-        let places = places(from, &target.in_use().await?, databases)?;
-        for (_, place) in &places {
-            target.select(*place).await?;
-            let mark = cmd("SET").arg(MARK).arg("copying").to_owned();
-            target.connection.ask("SET", &mark).await?;
-        }
+        let limit = memory_limit(target.content().await?.limit_bytes, None);
+        Self::begin_within(source, target, from, databases, limit.unwrap_or(u64::MAX)).await
+    }
+
+    /// Selects the databases for the copy, and deletes what an interrupted import left behind. The import fails rather
+    /// than let the primary use more memory than the limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Busy`], [`ImportError::Unfinished`], [`ImportError::NoDatabase`] or [`ImportError::Target`].
+    pub async fn begin_within(
+        source: &'a DataClient,
+        target: &'a DataClient,
+        from: &DataFacts,
+        databases: u64,
+        memory_limit_bytes: u64,
+    ) -> Result<Self, ImportError> {
+        let mut staging =
+            Staging::beside(target, &from.keys, databases, memory_limit_bytes).await?;
+        staging.begin().await?;
         Ok(Self {
             source,
-            target,
-            places,
+            databases: from.keys.keys().copied().collect(),
+            staging,
         })
     }
 
     /// Returns the connection to the application's primary.
     #[must_use]
     pub const fn target(&self) -> &DataClient {
-        self.target
+        self.staging.target
     }
 
-    /// Copies all keys and returns their number. Regularly calls `report` with the number of keys so far.
+    /// Copies all keys and returns how many the copy has. Regularly calls `report` with the number of keys so far.
     ///
     /// # Errors
     ///
@@ -305,12 +393,11 @@ impl<'a> Import<'a> {
     pub async fn copy(&self, mut report: impl AsyncFnMut(u64)) -> Result<u64, ImportError> {
         let mut copied = 0;
         let mut last_report = Instant::now();
-        for (from, place) in &self.places {
+        for from in &self.databases {
             self.source
                 .select(*from)
                 .await
                 .map_err(ImportError::Source)?;
-            self.target.select(*place).await?;
             let mut cursor = "0".to_owned();
             // The first few keys show how large the values are.
             let mut count = 10;
@@ -331,10 +418,10 @@ impl<'a> Import<'a> {
                     return Err(ImportError::Source(misfit));
                 };
                 // If the source is another application of this charm, it has internal keys of its own.
-                let own = |key: &&[u8]| [LEASE_KEY.as_bytes(), MARK.as_bytes()].contains(key);
+                let own = |key: &&[u8]| key.starts_with(CHARM_KEYS.as_bytes());
                 let keys = list_of(keys).iter().filter_map(bytes_of);
                 let keys: Vec<&[u8]> = keys.filter(|key| !own(key)).collect();
-                let (some, bytes) = self.copy_keys(&keys).await?;
+                let (some, bytes) = self.copy_keys(*from, &keys).await?;
                 copied += some;
                 count = next_count(some, bytes);
                 if last_report.elapsed() >= IMPORT_REPORT_PERIOD {
@@ -347,11 +434,12 @@ impl<'a> Import<'a> {
                 }
             }
         }
-        Ok(copied)
+        self.staging.check(0).await?;
+        self.staging.keys().await
     }
 
     /// Copies some keys. Returns their number and size in bytes.
-    async fn copy_keys(&self, keys: &[&[u8]]) -> Result<(u64, u64), ImportError> {
+    async fn copy_keys(&self, database: u64, keys: &[&[u8]]) -> Result<(u64, u64), ImportError> {
         let mut read = pipe();
         for key in keys {
             read.cmd("PTTL").arg(*key).cmd("DUMP").arg(*key);
@@ -364,7 +452,8 @@ impl<'a> Import<'a> {
             .connection
             .ask_all("DUMP", &read, IMPORT_CALL_LIMIT);
         let values = values.await.map_err(ImportError::Source)?;
-        let (mut write, mut some, mut bytes) = (pipe(), 0, 0);
+        let staging = &self.staging;
+        let (mut batch, mut some, mut bytes) = (staging.batch(), 0, 0);
         for (key, pair) in keys.iter().zip(values.chunks_exact(2)) {
             // The key has expired or was deleted in the meantime.
             let Some(dump) = bytes_of(&pair[1]) else {
@@ -374,7 +463,14 @@ impl<'a> Import<'a> {
                 Some(left) if left >= 0 => left.max(1),
                 _ => 0,
             };
-            write
+            if staging.is_full(&batch) {
+                staging
+                    .send(std::mem::replace(&mut batch, staging.batch()))
+                    .await?;
+            }
+            let plain_bytes = plain_bytes_of(dump).await.saturating_add(key.len() as u64);
+            staging
+                .add(&mut batch, database, key.len() + dump.len(), plain_bytes)
                 .cmd("RESTORE")
                 .arg(*key)
                 .arg(ttl)
@@ -383,7 +479,7 @@ impl<'a> Import<'a> {
             some += 1;
             bytes += u64::try_from(dump.len()).unwrap_or(0);
         }
-        self.target.write(&write).await?;
+        staging.send(batch).await?;
         Ok((some, bytes))
     }
 
@@ -393,16 +489,9 @@ impl<'a> Import<'a> {
     ///
     /// # Errors
     ///
-    /// [`ImportError::Target`]. The data set is then either completely the old or completely the new one.
+    /// Any [`ImportError`]. The data set is then either completely the old or completely the new one.
     pub async fn switch(&self) -> Result<(), ImportError> {
-        let mut all = pipe();
-        all.cmd("MULTI");
-        for (database, place) in &self.places {
-            all.cmd("SELECT").arg(*place).cmd("DEL").arg(MARK);
-            all.cmd("SWAPDB").arg(*database).arg(*place);
-        }
-        all.cmd("EXEC");
-        self.target.write(&all).await.map(drop)
+        self.staging.swap(|_, _| {}).await
     }
 
     /// Copies the functions of the source server, which do not belong to a database.
@@ -430,7 +519,7 @@ impl<'a> Import<'a> {
             .arg("RESTORE")
             .arg(functions)
             .arg("REPLACE");
-        self.target.write(&restore).await.map(drop)
+        self.target().write(&restore).await.map(drop)
     }
 
     /// Returns pairs of a database number and the database that now holds its replaced data.
@@ -439,9 +528,11 @@ impl<'a> Import<'a> {
     ///
     /// [`ImportError::Target`].
     pub async fn replaced(&self) -> Result<Vec<(u64, u64)>, ImportError> {
-        let now = self.target.facts().await?;
-        let has_some = |(_, place): &&(u64, u64)| now.keys.contains_key(place);
-        Ok(self.places.iter().filter(has_some).copied().collect())
+        let now = self.target().content().await?;
+        let places = self.staging.places.clone().into_iter();
+        Ok(places
+            .filter(|(_, place)| now.keys.contains_key(place))
+            .collect())
     }
 
     /// Deletes the replaced data. The caller has to preserve it first.
@@ -450,10 +541,10 @@ impl<'a> Import<'a> {
     ///
     /// [`ImportError::Target`]; the replaced data may still be there.
     pub async fn forget_replaced(&self) -> Result<(), ImportError> {
-        for (_, place) in &self.places {
-            self.target.select(*place).await?;
+        for place in self.staging.places.values() {
+            self.target().select(*place).await?;
             let flush = cmd("FLUSHDB").arg("ASYNC").to_owned();
-            self.target.connection.ask("FLUSHDB", &flush).await?;
+            self.target().connection.ask("FLUSHDB", &flush).await?;
         }
         Ok(())
     }
@@ -464,8 +555,8 @@ impl<'a> Import<'a> {
     ///
     /// [`ImportError::Target`]; the next import tries again.
     pub async fn clear(&self) -> Result<(), ImportError> {
-        for (_, place) in &self.places {
-            self.target.clear(*place).await?;
+        for place in self.staging.places.values() {
+            self.target().clear(*place).await?;
         }
         Ok(())
     }
@@ -496,30 +587,89 @@ impl DataClient {
     }
 
     /// Excludes other imports and restores for as long as this connection exists. Unlike a lease, that cannot end while
-    /// its holder still writes.
-    async fn claim(&self) -> Result<(), ImportError> {
-        let name = async |name| {
+    /// its holder still writes. With `overrides`, it closes the connection of one that is being undone.
+    async fn claim_as(&self, own: &str, overrides: bool) -> Result<(), ImportError> {
+        let name = async |name: &str| {
             self.connection
                 .ask("CLIENT SETNAME", cmd("CLIENT").arg("SETNAME").arg(name))
                 .await
         };
-        name(WRITER).await?;
-        let writer = format!(" name={WRITER} ");
-        if self
-            .clients(true)
-            .await?
-            .iter()
-            .filter(|line| line.contains(&writer))
-            .count()
-            > 1
-        {
+        name(own).await?;
+        let (ended, writers): (Vec<_>, Vec<_>) = (self.writers().await?.into_iter())
+            .partition(|line| overrides && field_in(line, "name") == Some(UNDOER));
+        if writers.len() > 1 {
             name("").await?;
             return Err(ImportError::Busy);
+        }
+        for writer in ended {
+            self.disconnect(&writer).await?;
         }
         // A large value would exceed the memory that clients may use.
         self.connection
             .ask("CLIENT NO-EVICT", cmd("CLIENT").arg("NO-EVICT").arg("on"))
             .await?;
+        Ok(())
+    }
+
+    /// Claims a primary whose data is complete, and deletes what interrupted copies have left.
+    async fn claim_for_copy(&self) -> Result<(), ImportError> {
+        let refuse_unfinished = async || {
+            if self.content().await?.is_restoring {
+                return Err(ImportError::Unfinished);
+            }
+            Ok(())
+        };
+        // Before the claim for the better reason, and after it for certainty.
+        refuse_unfinished().await?;
+        self.claim_as(WRITER, false).await?;
+        refuse_unfinished().await?;
+        // After a refused switch, the connection would silently skip its next transaction.
+        self.connection.ask("UNWATCH", &cmd("UNWATCH")).await?;
+        self.clear_claimed().await
+    }
+
+    /// Closes the connection in a line of `CLIENT LIST`.
+    async fn disconnect(&self, client: &str) -> Result<(), ValkeyError> {
+        let id = field_in(client, "id").unwrap_or_default();
+        let kill = cmd("CLIENT").arg("KILL").arg("ID").arg(id).to_owned();
+        self.connection.ask("CLIENT KILL", &kill).await.map(drop)
+    }
+
+    /// Lists the connections that hold or want the claim.
+    async fn writers(&self) -> Result<Vec<String>, ValkeyError> {
+        let mut all = self.clients(true).await?;
+        all.retain(|line| matches!(field_in(line, "name"), Some(WRITER | UNDOER)));
+        Ok(all)
+    }
+
+    /// Returns an unused database for each one that a copy with these keys would replace.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::NoDatabase`] if there are not enough, [`ImportError::Target`] if a command fails.
+    pub async fn places_for(
+        &self,
+        keys: &BTreeMap<u64, u64>,
+        databases: u64,
+    ) -> Result<BTreeMap<u64, u64>, ImportError> {
+        let from = DataFacts {
+            keys: keys.clone(),
+            ..DataFacts::default()
+        };
+        Ok(places(&from, &self.in_use().await?, databases)?
+            .into_iter()
+            .collect())
+    }
+
+    /// Checks that the server's version has every type of a snapshot.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Newer`] if not, [`ImportError::Target`] if a command fails.
+    pub async fn check_format(&self, content: &Summary) -> Result<(), ImportError> {
+        if content.has_field_expiry && self.state().await?.0.version < Some(Version::new(9, 0, 0)) {
+            return Err(ImportError::Newer);
+        }
         Ok(())
     }
 
@@ -542,12 +692,7 @@ impl DataClient {
     /// Database 0 always counts.
     async fn in_use(&self) -> Result<DataFacts, ValkeyError> {
         let mut facts = self.content().await?;
-        let selected = |line: String| {
-            line.split(' ')
-                .find_map(|it| it.strip_prefix("db="))?
-                .parse()
-                .ok()
-        };
+        let selected = |line: String| field_in(&line, "db")?.parse().ok();
         for database in self
             .clients(false)
             .await?
@@ -566,15 +711,20 @@ impl DataClient {
     ///
     /// [`ImportError::Busy`] if another connection is still writing it, [`ImportError::Target`] if a command fails.
     pub async fn clear_remains(&self) -> Result<(), ImportError> {
-        let remains = self.content().await?.left_behind;
-        if !remains.is_empty() {
-            self.claim().await?;
+        if self.content().await?.left_behind.is_empty() {
+            return Ok(());
         }
-        for database in remains {
+        self.claim_as(WRITER, false).await?;
+        self.clear_claimed().await
+    }
+
+    /// Deletes all unfinished copies, and waits until their memory is free.
+    async fn clear_claimed(&self) -> Result<(), ImportError> {
+        for database in self.content().await?.left_behind {
             tracing::info!(database, "Deleting an unfinished copy");
             self.clear(database).await?;
         }
-        Ok(())
+        Ok(self.await_freed().await?)
     }
 
     /// Deletes all keys of a database if it is marked as belonging to an import.
@@ -596,6 +746,12 @@ pub fn memory_limit(max_memory_bytes: u64, machine_bytes: Option<u64>) -> Option
         0 => machine_bytes.map(|all| all / 4 * 3),
         limit => Some(limit),
     }
+}
+
+/// Returns a field of a line of `CLIENT LIST`.
+fn field_in<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(' ')
+        .find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Returns whether the write fence refused a command, or the end of a transaction.
@@ -706,6 +862,18 @@ mod tests {
             (14, 100, (9, 5))
         );
         assert!(!found.in_cluster && !found.incomplete);
+        let memory = facts_in(
+            "used_memory:100\r\nused_memory_startup:10\r\nmem_replication_backlog:20\r\nmem_aof_buffer:4\r\n\
+             mem_not_counted_for_evict:4\r\nrepl_backlog_size:25\r\n",
+        );
+        assert_eq!(
+            (
+                memory.data_bytes(),
+                memory.counted_bytes(),
+                memory.backlog_growth_bytes
+            ),
+            (66, 96, 5)
+        );
         assert!(facts_in("cluster_enabled:1\r\nloading:1\r\n").incomplete);
     }
 

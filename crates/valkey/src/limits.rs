@@ -383,6 +383,19 @@ pub const RESTORE_BATCH_BYTES: usize = 256 * 1024;
 /// How long a restore waits for the replicas after each transaction. It leaves those behind that lag more.
 pub const RESTORE_REPLICA_WAIT: Duration = Duration::from_secs(2);
 
+/// One transaction of a copy has at most this fraction of the memory limit. Tiny keys take ten times their size in a
+/// server, and that still fits between the limit of a copy and `maxmemory`.
+pub const COPY_BATCHES_MIN: u64 = 250;
+
+/// How long a copy waits for a server to free deleted data: some tens of millions of keys.
+pub const COPY_FREE_LIMIT: Duration = Duration::from_secs(60);
+
+/// How often a restore in place shows the primary that it is alive.
+pub const CLAIM_PING_PERIOD: Duration = Duration::from_secs(2);
+
+/// Silence after which another unit undoes a restore in place. The primary would notice a lost machine only minutes later.
+pub const CLAIM_SILENCE_MAX: Duration = Duration::from_secs(30);
+
 /// Number of elements in a piece of a large value: about ten milliseconds of a server's time.
 pub const RDB_PIECE_ELEMENTS: u32 = 5000;
 

@@ -10,15 +10,19 @@ use std::io;
 
 use bytes::{Buf as _, Bytes};
 use crc_fast::{CrcAlgorithm::Crc64Redis, Digest};
-use futures::stream::LocalBoxStream;
+use futures::stream::{self, LocalBoxStream};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 
-use crate::import::MARK;
+use crate::import::{MARK, PARTIAL};
 use crate::limits::{
     CHARM_KEYS, RDB_DATABASES_MAX, RDB_KEY_BYTES_MAX, RDB_PIECE_ELEMENTS, RDB_VALUE_BYTES_MAX,
     RESTORE_BATCH_BYTES,
 };
 
+/// The first format that ends with a checksum.
+const FORMAT_CHECKSUM: u16 = 5;
+/// Length of the random bytes with which a server ends a snapshot that it sends. `valkey-cli --rdb -` passes them on.
+const END_MARK_BYTES: usize = 40;
 /// The newest format that every supported server reads.
 const FORMAT_COMMON: u16 = 11;
 /// The format of Valkey 9, which adds [`HASH_WITH_EXPIRY`].
@@ -46,6 +50,9 @@ const EXPIRY_S: u8 = 253;
 const DATABASE: u8 = 254;
 const END: u8 = 255;
 
+/// The first byte of a compressed string.
+const COMPRESSED: u8 = 0xc3;
+
 /// Why a snapshot cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RdbError {
@@ -61,6 +68,8 @@ pub enum RdbError {
 }
 
 type Read<T> = Result<T, RdbError>;
+
+const WRONG_CRC: RdbError = RdbError::Damaged("its CRC is wrong");
 
 /// What a snapshot contains. It is complete once the whole snapshot has been read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -79,6 +88,10 @@ pub struct Summary {
     pub keys: BTreeMap<u64, u64>,
     /// Whether it has hashes whose fields expire, which need Valkey 9.
     pub has_field_expiry: bool,
+    /// Whether it was made in the middle of a restore in place, and so has only a part of the data.
+    pub is_partial: bool,
+    /// Size that it would have without compression, in bytes.
+    pub plain_bytes: u64,
     /// The libraries of functions, as in the snapshot.
     functions: Vec<u8>,
 }
@@ -99,10 +112,13 @@ pub(crate) struct Piece {
     pub(crate) expiry_ms: Option<i64>,
     /// The argument for `RESTORE`.
     pub(crate) payload: Vec<u8>,
+    /// Size of the key and the value without compression, in bytes.
+    pub(crate) plain_bytes: u64,
     /// Whether an earlier piece has created the key.
     pub(crate) continues: bool,
     /// Number of elements in later pieces.
     pub(crate) remaining: u64,
+    is_empty: bool,
     kind: u8,
 }
 
@@ -119,6 +135,25 @@ fn sealed(mut payload: Vec<u8>, format: u16) -> Vec<u8> {
     payload
 }
 
+/// Returns the size of a reply to `DUMP` without compression, as far as it can be read.
+pub(crate) async fn plain_bytes_of(dump: &[u8]) -> u64 {
+    if !dump.contains(&COMPRESSED) {
+        return dump.len() as u64;
+    }
+    let mut reader = Reader::new(stream::iter([Ok(Bytes::copy_from_slice(dump))]));
+    reader.wants_values = false;
+    if let Ok(kind) = reader.byte().await {
+        let mut piece = Piece {
+            kind,
+            ..Piece::default()
+        };
+        while reader.value(&mut piece).await.is_ok() && piece.remaining > 0 {
+            piece.continues = true;
+        }
+    }
+    reader.saved_bytes.saturating_add(dump.len() as u64)
+}
+
 /// How a string is stored.
 enum Text {
     Plain(u64),
@@ -132,10 +167,13 @@ enum Text {
 pub struct Reader<'a> {
     source: LocalBoxStream<'a, io::Result<Bytes>>,
     chunk: Bytes,
-    /// Number of bytes that have arrived, their checksum and the last eight of them.
+    /// Number of bytes that have arrived.
     arrived: u64,
+    /// The checksum of all bytes before `unchecked`, which ends with `chunk`.
     checksum: Digest,
-    tail: u64,
+    unchecked: Bytes,
+    /// By how many bytes compression has shortened the values so far.
+    saved_bytes: u64,
     /// Receives all bytes that are read, while a value is wanted.
     copy: Option<Vec<u8>>,
     wants_values: bool,
@@ -157,7 +195,8 @@ impl<'a> Reader<'a> {
             chunk: Bytes::new(),
             arrived: 0,
             checksum: Digest::new(Crc64Redis),
-            tail: 0,
+            unchecked: Bytes::new(),
+            saved_bytes: 0,
             copy: None,
             wants_values: true,
             format: 0,
@@ -184,25 +223,69 @@ impl<'a> Reader<'a> {
         loop {
             match self.any_piece().await {
                 Ok(Some(piece)) if piece.key.starts_with(CHARM_KEYS.as_bytes()) => {}
+                // A server skips a collection without elements.
+                Ok(Some(piece)) if piece.is_empty => self.forget_key(piece.database),
+                Ok(None) => return self.finish().await.map(|()| None),
                 // Damage can look like something new.
-                end @ (Ok(None) | Err(RdbError::Unsupported(_))) => {
-                    return self.finish().await.and(end);
+                Err(error @ RdbError::Unsupported(_)) => {
+                    return self.check_rest().await.and(Err(error));
                 }
                 other => return other,
             }
         }
     }
 
+    fn forget_key(&mut self, database: u64) {
+        if let Some(count) = self.summary.keys.get_mut(&database) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    /// Checks what follows the last value. A server ignores whatever comes after the checksum.
     async fn finish(&mut self) -> Read<()> {
-        while self.fetch().await? {}
+        self.summary.plain_bytes = self.plain_position();
         self.summary
             .keys
-            .retain(|database, _| !self.marked.contains(database));
-        // Data that is followed by its own checksum has the checksum 0. With `rdbchecksum no`, a server writes 0.
-        let right = self.checksum.finalize() == 0 || self.tail == 0;
-        right
-            .then_some(())
-            .ok_or(RdbError::Damaged("its CRC is wrong"))
+            .retain(|database, count| *count > 0 && !self.marked.contains(database));
+        let read = self.unchecked.len() - self.chunk.len();
+        self.checksum.update(&self.unchecked.split_to(read));
+        let computed = self.checksum.finalize();
+        // With `rdbchecksum no`, a server writes 0.
+        let stored = match self.format {
+            ..FORMAT_CHECKSUM => 0,
+            _ => u64::from_le_bytes(self.array().await?),
+        };
+        let end = self.position();
+        while self.fetch().await? {}
+        match (stored, self.arrived - end) {
+            (0, more) if more == 0 || more == END_MARK_BYTES as u64 => Ok(()),
+            // Nothing shows that this is the end, rather than damage that looks like it.
+            (0, _) => Err(RdbError::Damaged("it goes on after its end")),
+            _ if stored == computed => Ok(()),
+            _ => Err(WRONG_CRC),
+        }
+    }
+
+    /// Checks the checksum of a snapshot that cannot be followed to its end.
+    async fn check_rest(&mut self) -> Read<()> {
+        let mut last = Vec::new();
+        loop {
+            last.extend_from_slice(&std::mem::take(&mut self.unchecked));
+            let certain = last.len().saturating_sub(8 + END_MARK_BYTES);
+            self.checksum.update(&last[..certain]);
+            last.drain(..certain);
+            if !self.fetch().await? {
+                break;
+            }
+        }
+        let (before_mark, mark) = last.split_at(last.len().saturating_sub(END_MARK_BYTES));
+        let mut is_right = last.ends_with(&[0; 8]);
+        for part in [before_mark, mark] {
+            // Data that is followed by its own checksum has the checksum 0.
+            self.checksum.update(part);
+            is_right |= !part.is_empty() && self.checksum.finalize() == 0;
+        }
+        is_right.then_some(()).ok_or(WRONG_CRC)
     }
 
     async fn any_piece(&mut self) -> Read<Option<Piece>> {
@@ -222,7 +305,9 @@ impl<'a> Reader<'a> {
                 None => return Ok(None),
             },
         };
+        let start = self.plain_position();
         let payload = self.value(&mut piece).await?;
+        piece.plain_bytes = (self.plain_position() - start).saturating_add(piece.key.len() as u64);
         if piece.remaining > 0 {
             self.unfinished = Some(Piece {
                 continues: true,
@@ -243,13 +328,7 @@ impl<'a> Reader<'a> {
         let mut expiry_ms = None;
         let kind = loop {
             match self.byte().await? {
-                END => {
-                    self.skip(8).await?;
-                    if !self.chunk.is_empty() || self.fetch().await? {
-                        return Err(RdbError::Damaged("it goes on after its end"));
-                    }
-                    return Ok(None);
-                }
+                END => return Ok(None),
                 DATABASE => self.database = self.length().await?,
                 EXPIRY_MS => expiry_ms = Some(i64::from_le_bytes(self.array().await?)),
                 EXPIRY_S => {
@@ -287,6 +366,7 @@ impl<'a> Reader<'a> {
         } else if !key.starts_with(CHARM_KEYS.as_bytes()) {
             *self.summary.keys.entry(database).or_default() += 1;
         }
+        self.summary.is_partial |= database == 0 && key == PARTIAL.as_bytes();
         self.summary.has_field_expiry |= kind == HASH_WITH_EXPIRY;
         Ok(Some(Piece {
             database,
@@ -335,6 +415,7 @@ impl<'a> Reader<'a> {
         ) {
             if !piece.continues {
                 piece.remaining = self.length().await?;
+                piece.is_empty = piece.remaining == 0;
             }
             // The number of elements is filled in below, in its form with 32 bits.
             self.copy = self.wants_values.then(|| vec![kind, 0x80, 0, 0, 0, 0]);
@@ -438,8 +519,14 @@ impl<'a> Reader<'a> {
 
     async fn strings(&mut self, count: u64) -> Read<()> {
         for _ in 0..count {
-            let (Text::Plain(stored) | Text::Number(stored) | Text::Compressed(stored, _)) =
-                self.form().await?;
+            let stored = match self.form().await? {
+                Text::Plain(stored) | Text::Number(stored) => stored,
+                Text::Compressed(stored, length) => {
+                    let saved = length.saturating_sub(stored);
+                    self.saved_bytes = self.saved_bytes.saturating_add(saved);
+                    stored
+                }
+            };
             self.skip(stored).await?;
         }
         Ok(())
@@ -448,7 +535,7 @@ impl<'a> Reader<'a> {
     async fn form(&mut self) -> Read<Text> {
         Ok(match self.byte().await? {
             first @ 0xc0..=0xc2 => Text::Number(1 << (first & 3)),
-            0xc3 => Text::Compressed(self.length().await?, self.length().await?),
+            COMPRESSED => Text::Compressed(self.length().await?, self.length().await?),
             first => Text::Plain(self.length_from(first).await?),
         })
     }
@@ -515,6 +602,10 @@ impl<'a> Reader<'a> {
         self.arrived - self.chunk.len() as u64
     }
 
+    fn plain_position(&self) -> u64 {
+        self.position().saturating_add(self.saved_bytes)
+    }
+
     async fn fill(&mut self) -> Read<()> {
         if self.chunk.is_empty() && !self.fetch().await? {
             return Err(RdbError::Damaged("it ends too early"));
@@ -524,6 +615,7 @@ impl<'a> Reader<'a> {
 
     /// Replaces the chunk with the next one that is not empty. Returns whether there is one.
     async fn fetch(&mut self) -> Read<bool> {
+        self.checksum.update(&std::mem::take(&mut self.unchecked));
         self.chunk = Bytes::new();
         while self.chunk.is_empty() {
             let Some(chunk) = self.source.try_next().await? else {
@@ -532,11 +624,7 @@ impl<'a> Reader<'a> {
             self.chunk = chunk;
         }
         self.arrived += self.chunk.len() as u64;
-        self.checksum.update(&self.chunk);
-        let last = &self.chunk[self.chunk.len().saturating_sub(8)..];
-        self.tail = last
-            .iter()
-            .fold(self.tail, |tail, byte| (tail << 8) | u64::from(*byte));
+        self.unchecked = self.chunk.clone();
         Ok(true)
     }
 }

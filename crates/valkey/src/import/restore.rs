@@ -1,20 +1,15 @@
 //! Loads a snapshot through a connection: into the primary, as an import does, or into a private server for a drill.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use redis::{Pipeline, Value, cmd, pipe};
+use redis::{Pipeline, cmd, pipe};
 use tokio::net::UnixStream;
 
-use super::{DataClient, DataFacts, ImportError, MARK};
-use crate::connection::{Connection, list_of, number_of};
-use crate::fields::Fields;
-use crate::limits::{
-    IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX, LEASE_KEY, RESTORE_BATCH_BYTES, RESTORE_REPLICA_WAIT,
-    SNAPSHOT_START_LIMIT,
-};
+use super::{DataClient, ImportError, staging::Staging};
+use crate::connection::{Connection, number_of};
+use crate::limits::{IMPORT_KEYS_MAX, RESTORE_BATCH_BYTES, SNAPSHOT_START_LIMIT};
 use crate::rdb::{Piece, Reader, Summary};
-use crate::server::millis;
-use crate::{Endpoint, ServerInfo, ValkeyError, Version};
+use crate::{Endpoint, ServerInfo, ValkeyError};
 
 /// Holds a piece of a large value within one transaction.
 const PIECE: &str = "__valkey-operator__:piece";
@@ -89,17 +84,41 @@ fn add(commands: &mut Pipeline, piece: &Piece) {
     }
 }
 
-/// A restore into the primary. Until [`Self::switch`], the application's data does not change.
+/// Writes all values of a snapshot, which must have the `content` that was checked before.
+pub(super) async fn copy(
+    staging: &Staging<'_>,
+    content: &Summary,
+    mut snapshot: Reader<'_>,
+) -> Result<(), ImportError> {
+    let mut batch = staging.batch();
+    while let Some(piece) = snapshot.next().await? {
+        if !content.keys.contains_key(&piece.database) {
+            continue;
+        }
+        let bytes = piece.key.len() + piece.payload.len();
+        add(
+            staging.add(&mut batch, piece.database, bytes, piece.plain_bytes),
+            &piece,
+        );
+        if staging.is_full(&batch) || piece.remaining > 0 {
+            staging
+                .send(std::mem::replace(&mut batch, staging.batch()))
+                .await?;
+        }
+    }
+    staging.send(batch).await?;
+    if snapshot.summary != *content {
+        return Err(ImportError::Disturbed("the snapshot was replaced"));
+    }
+    staging.check(0).await.map(drop)
+}
+
+/// A restore into the primary, beside its data. Until [`Self::switch`], that does not change.
 ///
 /// After a failure, [`DataClient::clear_remains`] deletes the copy.
 pub struct Restore<'a> {
-    target: &'a DataClient,
     content: &'a Summary,
-    /// For each database to be replaced, the database that receives its copy.
-    places: BTreeMap<u64, u64>,
-    /// What must stay the same for the copy to be complete: the history, and the number of evicted keys.
-    state: [Option<String>; 2],
-    memory_limit_bytes: u64,
+    staging: Staging<'a>,
 }
 
 impl<'a> Restore<'a> {
@@ -107,34 +126,17 @@ impl<'a> Restore<'a> {
     ///
     /// # Errors
     ///
-    /// [`ImportError::Busy`], [`ImportError::Newer`], [`ImportError::NoDatabase`] or [`ImportError::Target`].
+    /// [`ImportError::Busy`], [`ImportError::Unfinished`], [`ImportError::Newer`], [`ImportError::NoDatabase`] or
+    /// [`ImportError::Target`].
     pub async fn prepare(
         target: &'a DataClient,
         content: &'a Summary,
         databases: u64,
         memory_limit_bytes: u64,
     ) -> Result<Self, ImportError> {
-        target.claim().await?;
-        // After a refused switch, the connection would silently skip its next transaction.
-        target.connection.ask("UNWATCH", &cmd("UNWATCH")).await?;
-        let (info, state) = target.state().await?;
-        if content.has_field_expiry && info.version < Some(Version::new(9, 0, 0)) {
-            return Err(ImportError::Newer);
-        }
-        target.clear_remains().await?;
-        let from = DataFacts {
-            keys: content.keys.clone(),
-            ..DataFacts::default()
-        };
-
-        let places = super::places(&from, &target.in_use().await?, databases)?;
-        Ok(Self {
-            target,
-            content,
-            places: places.into_iter().collect(),
-            state,
-            memory_limit_bytes,
-        })
+        target.check_format(content).await?;
+        let staging = Staging::beside(target, &content.keys, databases, memory_limit_bytes).await?;
+        Ok(Self { content, staging })
     }
 
     /// Copies the snapshot to unused databases, no faster than the replicas follow.
@@ -142,86 +144,18 @@ impl<'a> Restore<'a> {
     /// # Errors
     ///
     /// Any [`ImportError`].
-    pub async fn copy(&mut self, mut snapshot: Reader<'_>) -> Result<(), ImportError> {
-        self.check_places().await?;
-        self.state = self.target.state().await?.1;
-        self.target.write(self.marking().cmd("EXEC")).await?;
-        let mut more = true;
-        while more {
-            let (mut commands, mut selected) = (self.marking(), None);
-            more = batch(&mut snapshot, |piece| {
-                if self.content.keys.contains_key(&piece.database) {
-                    if selected.replace(piece.database) != Some(piece.database) {
-                        commands.cmd("SELECT").arg(self.places[&piece.database]);
-                    }
-                    add(&mut commands, &piece);
-                }
-            })
-            .await?;
-            let replies = self.target.write(commands.cmd("EXEC")).await?;
-            if replies
-                .last()
-                .is_some_and(|it| list_of(it).contains(&Value::Nil))
-            {
-                return Err(FLUSHED);
-            }
-            let info = self.check().await?;
-            let replicas = info
-                .replicas
-                .iter()
-                .filter(|it| it.is_streaming() && it.lag_s <= RESTORE_REPLICA_WAIT.as_secs());
-            self.wait(replicas.count()).await?;
-        }
-        if snapshot.summary != *self.content {
-            return Err(ImportError::Disturbed("the snapshot was replaced"));
-        }
-        Ok(())
+    pub async fn copy(&mut self, snapshot: Reader<'_>) -> Result<(), ImportError> {
+        self.staging.begin().await?;
+        copy(&self.staging, self.content, snapshot).await
     }
 
-    /// Begins a transaction that marks the copy's databases. It returns nothing for a mark that was missing.
-    fn marking(&self) -> Pipeline {
-        let mut commands = pipe();
-        commands.cmd("MULTI");
-        for place in self.places.values() {
-            commands
-                .cmd("SELECT")
-                .arg(place)
-                .cmd("SET")
-                .arg(MARK)
-                .arg("copying")
-                .arg("GET");
-        }
-        commands
-    }
-
-    async fn check_places(&self) -> Result<DataFacts, ImportError> {
-        let used = self.target.in_use().await?;
-        if self
-            .places
-            .values()
-            .any(|place| used.keys.contains_key(place))
-        {
-            return Err(ImportError::Disturbed(
-                "a client began to use one of the highest databases",
-            ));
-        }
-        Ok(used)
-    }
-
-    async fn check(&self) -> Result<ServerInfo, ImportError> {
-        let (info, [history, evicted]) = self.target.state().await?;
-        if history != self.state[0] {
-            return Err(ImportError::Disturbed("the primary changed"));
-        }
-        if evicted != self.state[1] {
-            return Err(ImportError::Disturbed(
-                "the primary evicted keys for lack of memory",
-            ));
-        }
-        if info.used_memory_bytes > self.memory_limit_bytes {
-            return Err(ImportError::Disturbed("the primary ran out of memory"));
-        }
-        Ok(info)
+    /// Counts the keys of the copy. Those that have expired since the snapshot are not among them.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Target`].
+    pub async fn keys(&self) -> Result<u64, ImportError> {
+        self.staging.keys().await
     }
 
     /// Replaces all databases and functions with the copy, in one transaction.
@@ -230,79 +164,24 @@ impl<'a> Restore<'a> {
     ///
     /// Any [`ImportError`]. After [`ImportError::Target`], the transaction may have happened.
     pub async fn switch(&self) -> Result<(), ImportError> {
-        let connection = &self.target.connection;
-        for place in self.places.values() {
-            self.target.select(*place).await?;
-            connection.ask("WATCH", cmd("WATCH").arg(MARK)).await?;
-        }
-        let now = self.check_places().await?;
-        let mut others: BTreeSet<u64> = self.places.values().copied().collect();
-        if !others.is_subset(&now.left_behind) {
-            return Err(FLUSHED);
-        }
-        others.extend(now.keys.keys().filter(|it| !self.places.contains_key(it)));
-        self.check().await?;
-        let mut all = pipe();
-        all.cmd("MULTI").cmd("SELECT").arg(0);
-        // A unit that joins or departs keeps its lease.
-        all.cmd("COPY")
-            .arg(LEASE_KEY)
-            .arg(LEASE_KEY)
-            .arg("DB")
-            .arg(self.places[&0]);
-        for (database, place) in &self.places {
-            all.cmd("SELECT")
-                .arg(place)
-                .cmd("DEL")
-                .arg(MARK)
-                .cmd("SWAPDB")
-                .arg(database)
-                .arg(place);
-        }
-        for database in others {
-            all.cmd("SELECT").arg(database).cmd("FLUSHDB").arg("ASYNC");
-        }
-        all.cmd("FUNCTION")
-            .arg("RESTORE")
-            .arg(self.content.functions())
-            .arg("FLUSH");
-        // Not repeated: a refused transaction ends the watch.
-        match connection
-            .ask_all("SWAPDB", all.cmd("EXEC"), IMPORT_CALL_LIMIT)
-            .await?
-            .last()
-        {
-            Some(Value::Array(_)) => Ok(()),
-            _ => Err(FLUSHED),
-        }
+        self.staging
+            .swap(|all, replaced| {
+                for database in replaced {
+                    all.cmd("SELECT").arg(database).cmd("FLUSHDB").arg("ASYNC");
+                }
+                all.cmd("FUNCTION").arg("RESTORE");
+                all.arg(self.content.functions()).arg("FLUSH");
+            })
+            .await
     }
 
-    /// Waits briefly until `replicas` have everything so far. Returns whether they have.
+    /// As [`DataClient::wait`].
     ///
     /// # Errors
     ///
     /// [`ImportError::Target`].
     pub async fn wait(&self, replicas: usize) -> Result<bool, ImportError> {
-        let wait = cmd("WAIT")
-            .arg(replicas)
-            .arg(millis(RESTORE_REPLICA_WAIT))
-            .to_owned();
-        Ok(self.target.count("WAIT", &wait).await? >= replicas as u64)
-    }
-}
-
-const FLUSHED: ImportError = ImportError::Disturbed("a client deleted the copy");
-
-impl DataClient {
-    async fn state(&self) -> Result<(ServerInfo, [Option<String>; 2]), ValkeyError> {
-        let text = self.info().await?;
-        let info = ServerInfo::parse(&text)
-            .ok_or_else(|| self.connection.misfit("INFO", "the reply has no role"))?;
-        let fields = Fields::of_lines(&text);
-        Ok((
-            info,
-            ["master_replid", "evicted_keys"].map(|it| fields.get(it).map(str::to_owned)),
-        ))
+        self.staging.target.wait(replicas).await
     }
 }
 

@@ -9,7 +9,8 @@ use redis::{Value, cmd};
 use testkit::valkey_cluster::{Cluster, eventually, server_program};
 use valkey::{
     Version,
-    import::{DataClient, ImportError, Restore},
+    configuration::{ServerSettings, StartFrom, user_in},
+    import::{DataClient, Import, ImportError, InPlace, Restore, Stage, access},
     rdb::{Reader, Summary},
     snapshot,
 };
@@ -184,6 +185,7 @@ async fn what_has_expired_since_the_backup_does_not_come_back() {
         .await
         .unwrap();
     restore.copy(reader(&bytes)).await.unwrap();
+    assert!(restore.keys().await.unwrap() < content.keys.values().sum::<u64>() - 1);
     restore.switch().await.unwrap();
     eventually(
         "only the rest is there",
@@ -204,6 +206,244 @@ async fn no_damage_goes_unnoticed() {
             let error = reader(&damaged).check().await.unwrap_err().to_string();
             assert!(error.contains("is damaged"), "{at}: {error}");
         }
+    }
+}
+
+#[tokio::test]
+async fn what_a_server_loads_is_read_with_the_same_keys() {
+    let mut cluster = with_data(server_program(), "4").await;
+    let (bytes, _) = take(&cluster).await;
+    let (body, mark) = (&bytes[..bytes.len() - 8], [b'a'; 40]);
+    for (what, file) in [
+        ("the end mark of a transfer", [&bytes[..], &mark].concat()),
+        ("anything after the end", [&bytes[..], b"\n"].concat()),
+        ("no checksum", [body, &[0; 8]].concat()),
+        (
+            "no checksum, and the end mark",
+            [body, &[0; 8], &mark].concat(),
+        ),
+        (
+            "a format before checksums",
+            b"REDIS0004\xfe\x00\x00\x01a\x01b\xff".to_vec(),
+        ),
+        (
+            "an empty set",
+            b"REDIS0004\xfe\x00\x02\x01s\x00\x00\x01a\x01b\xff".to_vec(),
+        ),
+    ] {
+        cluster.nodes[0].server_process = None;
+        let data = cluster.settings(0, None).data_dir;
+        std::fs::write(data.join("dump.rdb"), &file).unwrap();
+        let settings = ServerSettings {
+            start_from: StartFrom::Snapshot,
+            ..cluster.settings(0, None)
+        };
+        cluster.start_server_with(0, &settings);
+        cluster.serving(0).await;
+        let target = target(&cluster).await;
+        let loaded = target.content().await.unwrap();
+        let mut checked = reader(&file);
+        checked.check().await.expect(what);
+        assert_eq!(checked.summary.keys, loaded.keys, "{what}");
+        let mut restore = Restore::prepare(&target, &checked.summary, 16, u64::MAX)
+            .await
+            .unwrap();
+        restore.copy(reader(&file)).await.expect(what);
+        assert_eq!(restore.keys().await.unwrap(), loaded.total(), "{what}");
+    }
+}
+
+/// Sets so many keys to 4 kB that compression all but removes.
+async fn fill(cluster: &Cluster, keys: &str) {
+    let script = "for i = 1, ARGV[1] do redis.call('SET', i, string.rep('x', 4000)) end";
+    call(cluster, &["EVAL", script, "0", keys]).await;
+}
+
+#[tokio::test]
+async fn no_copy_makes_the_primary_evict_a_key() {
+    let (other, cluster) = (
+        with_data(server_program(), "4").await,
+        with_data(server_program(), "4").await,
+    );
+    fill(&other, "3000").await;
+    fill(&cluster, "2000").await;
+    let (bytes, content) = take(&other).await;
+    call(
+        &cluster,
+        &[
+            "CONFIG",
+            "SET",
+            "maxmemory",
+            "16000000",
+            "maxmemory-policy",
+            "allkeys-lru",
+        ],
+    )
+    .await;
+    let before = call(&cluster, &["DEBUG", "DIGEST"]).await;
+    let (source, target, limit) = (target(&other).await, target(&cluster).await, 15_200_000);
+    let from = source.facts().await.unwrap();
+    let import = Import::begin_within(&source, &target, &from, 16, limit)
+        .await
+        .unwrap();
+    assert!(matches!(
+        import.copy(async |_| {}).await,
+        Err(ImportError::NoMemory)
+    ));
+    let mut restore = Restore::prepare(&target, &content, 16, limit)
+        .await
+        .unwrap();
+    assert!(matches!(
+        restore.copy(reader(&bytes)).await,
+        Err(ImportError::NoMemory)
+    ));
+    target.clear_remains().await.unwrap();
+    assert_eq!(call(&cluster, &["DEBUG", "DIGEST"]).await, before);
+
+    // Clients can still cause an eviction. Nobody knows whose keys it took.
+    call(&cluster, &["CONFIG", "SET", "maxmemory", "0"]).await;
+    let import = Import::begin(&source, &target, &from, 16).await.unwrap();
+    assert_eq!(import.copy(async |_| {}).await.unwrap(), from.total());
+    for setting in [
+        ["maxmemory-policy", "volatile-lru"],
+        ["maxmemory", "1"],
+        ["maxmemory", "0"],
+    ] {
+        call(&cluster, &["CONFIG", "SET", setting[0], setting[1]]).await;
+    }
+    let error = import.switch().await.unwrap_err().to_string();
+    assert!(error.contains("evicted keys"), "{error}");
+}
+
+#[tokio::test]
+async fn data_that_is_restored_in_place_says_how_complete_it_is() {
+    for program in [server_program(), testkit::programs::newest_valkey()] {
+        let cluster = with_data(program, "6000").await;
+        let (bytes, content) = take(&cluster).await;
+        let before = call(&cluster, &["DEBUG", "DIGEST"]).await;
+        let server = cluster.server(0).await;
+        call(
+            &cluster,
+            &[
+                "EVAL",
+                "redis.call('SELECT', 9) redis.call('SET', 'later', 1)",
+                "0",
+            ],
+        )
+        .await;
+        server
+            .lease_take("valkey/1", Duration::from_secs(60))
+            .await
+            .unwrap();
+        let [first, second, third] = [
+            target(&cluster).await,
+            target(&cluster).await,
+            target(&cluster).await,
+        ];
+
+        let claim = InPlace::claim(&first, false).await.unwrap();
+        let load = claim.load("previous", &content, Some(reader(&bytes)), u64::MAX);
+        assert!(
+            load.await.is_err(),
+            "nobody has asked to shut the clients out"
+        );
+        call(&cluster, &["CONFIG", "SET", "maxmemory", "1"]).await;
+        assert_eq!(
+            [claim.close().await.unwrap(), claim.close().await.unwrap()],
+            [false, true]
+        );
+        call(&cluster, &["CONFIG", "SET", "maxmemory", "0"]).await;
+        assert_eq!(server.restore_stage().await.unwrap(), Some(Stage::Closed));
+        let cut = Some(reader(&bytes[..bytes.len() / 2]));
+        assert!(
+            claim
+                .load("previous", &content, cut, u64::MAX)
+                .await
+                .is_err()
+        );
+        let partial = Some(Stage::Partial("previous".to_owned()));
+        assert_eq!(server.restore_stage().await.unwrap(), partial);
+        assert!(take(&cluster).await.1.is_partial && second.content().await.unwrap().incomplete);
+        assert!(InPlace::take_over(&second).await.unwrap().is_none());
+        assert!(matches!(
+            InPlace::claim(&second, false).await,
+            Err(ImportError::Unfinished)
+        ));
+        assert!(matches!(
+            InPlace::claim(&second, true).await,
+            Err(ImportError::Busy)
+        ));
+
+        drop(first);
+        let undo = eventually("it is taken over", Duration::from_secs(10), || async {
+            InPlace::take_over(&second).await.unwrap()
+        })
+        .await;
+        let claim = InPlace::claim(&third, true).await.unwrap();
+        assert!(undo.complete().await.is_err(), "a new restore has ended it");
+        claim
+            .load("previous", &content, Some(reader(&bytes)), u64::MAX)
+            .await
+            .unwrap();
+        assert_eq!(third.content().await.unwrap().keys, content.keys);
+        claim.complete().await.unwrap();
+        claim.open().await.unwrap();
+        assert!(server.lease_release("valkey/1").await.unwrap());
+        assert_eq!(call(&cluster, &["DEBUG", "DIGEST"]).await, before);
+    }
+}
+
+#[tokio::test]
+async fn users_who_were_shut_out_get_exactly_their_rights_back() {
+    for program in [server_program(), testkit::programs::newest_valkey()] {
+        let cluster = with_data(program, "4").await;
+        let server = cluster.server(0).await;
+        let users = "user all on nopass ~* &* +@all\nuser some on nopass %R~a* +get (~b* +set)";
+        server.set_users(users).await.unwrap();
+        let before = server.acl_list().await.unwrap();
+        let mut client = cluster.connection(0).await;
+        cmd("AUTH")
+            .arg(&["all", "-"])
+            .exec_async(&mut client)
+            .await
+            .unwrap();
+        let open = access::with_access(&before);
+        let names: Vec<&str> = open.iter().map(|line| user_in(line)).collect();
+        assert_eq!(names, ["all", "default", "some"]);
+        server.shut_out(&names).await.unwrap();
+        assert!(server.is_closed().await.unwrap());
+        for command in [
+            "GET a",
+            "SET a 1",
+            "FLUSHALL",
+            "DBSIZE",
+            "SWAPDB 0 1",
+            "FUNCTION FLUSH",
+            "EVAL return 0",
+        ] {
+            let words: Vec<&str> = command.split(' ').collect();
+            let error = cmd(words[0])
+                .arg(&words[1..])
+                .exec_async(&mut client)
+                .await
+                .unwrap_err();
+            assert_eq!(error.code(), Some("NOPERM"), "{command}");
+        }
+        cmd("PING").exec_async(&mut client).await.unwrap();
+        let closed = server.acl_list().await.unwrap();
+        for (now, before) in closed
+            .lines()
+            .filter(|it| access::was_shut_out(it))
+            .zip(open)
+        {
+            server
+                .set_users(&access::with_rights_of(now, before))
+                .await
+                .unwrap();
+        }
+        server.delete_user(access::FLAG_USER).await.unwrap();
+        let rights = |users: &str| users.replace(" sanitize-payload", "");
+        assert_eq!(rights(&server.acl_list().await.unwrap()), rights(&before));
     }
 }
 
