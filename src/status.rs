@@ -353,8 +353,13 @@ fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
     let (kind, rest) = match (blocked, problems(seen)) {
         (Some(problem), _) => (StatusKind::Blocked, Some(problem)),
         (None, problems) if primary.is_none() => {
-            if let Some(reason) = seen.data_away() {
-                return of_reason(&reason);
+            match seen.data_away() {
+                // Nothing is wrong with an application that is removed, or scaled to zero.
+                Some(reason) if expected == 0 => {
+                    return Status::new(StatusKind::Waiting, reason.to_string());
+                }
+                Some(reason) => return of_reason(&reason),
+                None => {}
             }
             let problems = problems.filter(|_| !members.is_empty());
             (StatusKind::Waiting, problems.map(|(_, text)| text))

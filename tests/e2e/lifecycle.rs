@@ -382,15 +382,15 @@ fn normal_operation_logs_no_warning_and_blocks_nothing() {
         model.units().is_empty().then_some(()).ok_or(String::new())
     });
 
-    let status = model.status();
-    assert_ne!(
-        status["applications"]["valkey"]["application-status"]["current"],
-        "blocked"
-    );
     let log = model.juju(&["debug-log", "--replay", "--no-tail"]);
     let is_trouble = |line: &&str| {
         line.starts_with("unit-valkey-") && (line.contains(" WARNING ") || line.contains(" ERROR "))
     };
     assert!(log.contains("Step done"), "{log}");
     assert_eq!(log.lines().filter(is_trouble).collect::<Vec<_>>(), [""; 0]);
+    let status = model.status();
+    assert_ne!(
+        status["applications"]["valkey"]["application-status"]["current"],
+        "blocked"
+    );
 }
