@@ -164,12 +164,13 @@ async fn keep_added_users(
     let marker = workload.layout().users_led();
     let was_primary = workload.read(&marker).await?.as_deref() == Some(WAS_PRIMARY);
     let here = added_users(&own);
-    let known = added_users(&file);
+    let compared = compared_users(workload).await;
+    let known = added_users(&compared);
     if primary == seen.me {
         if here != known {
             copy_to_others(ctx, seen, &own, &known).await;
         }
-        apply::write_server_users(ctx, &here).await?;
+        save(ctx, workload, &here).await?;
         if !was_primary {
             workload.write(&marker, WAS_PRIMARY, 0o600).await?;
         }
@@ -223,9 +224,32 @@ async fn keep_added_users(
     deleted.retain(|name| !theirs.lines().any(|line| user_in(line) == *name));
     delete_users(server, &deleted, &known).await?;
     all.retain(|line| !refused.contains(line));
-    apply::write_server_users(ctx, &all).await?;
+    save(ctx, workload, &all).await?;
     if was_primary {
         workload.write(&marker, b"", 0o600).await?;
+    }
+    Ok(())
+}
+
+/// Returns the users as the last hook left them. The ACL file says that only if nobody has run `ACL SAVE` since.
+pub(crate) async fn compared_users(workload: &Workload) -> String {
+    let layout = workload.layout();
+    for path in [layout.compared_users(), layout.server_users()] {
+        if let Ok(Some(bytes)) = workload.read(&path).await {
+            return String::from_utf8_lossy(&bytes).into_owned();
+        }
+    }
+    String::new()
+}
+
+/// Writes the users that people have added to the ACL file, and records them as compared.
+async fn save(ctx: &Context, workload: &Workload, added: &[&str]) -> anyhow::Result<()> {
+    apply::write_server_users(ctx, added).await?;
+    let (path, text) = (workload.layout().compared_users(), added.join("\n"));
+    if workload.read(&path).await?.as_deref() != Some(text.as_bytes()) {
+        workload
+            .write(&path, text.as_bytes(), apply::PRIVATE)
+            .await?;
     }
     Ok(())
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use tokio::time::sleep;
 
-use crate::limits::WATCH_PERIOD;
+use crate::{integrations::manual_changes::compared_users, limits::WATCH_PERIOD};
 use valkey::{configuration::added_users, import::access::is_restoring};
-use workload::{Backend as _, Workload};
+use workload::Workload;
 
 use super::{local_server::News, wake::Waker};
 
@@ -61,14 +61,11 @@ pub(super) async fn guard(workload: &Workload, mut news: News, waker: &Waker) {
     }
 }
 
-/// Returns the users that people have added, if they differ from those in the ACL file.
+/// Returns the users that people have added, if they differ from those that the last hook has seen.
 async fn unsaved_users(workload: &Workload, running: &str) -> Option<BTreeSet<String>> {
     let added = |text: &str| -> BTreeSet<String> {
         added_users(text).into_iter().map(str::to_owned).collect()
     };
-    let file = workload
-        .read(&workload.layout().server_users())
-        .await
-        .ok()??;
-    Some(added(running)).filter(|running| *running != added(&String::from_utf8_lossy(&file)))
+    let compared = compared_users(workload).await;
+    Some(added(running)).filter(|running| *running != added(&compared))
 }

@@ -23,10 +23,12 @@ fn users_and_the_login_for_replication_are_kept_without_any_event() {
         (&["ACL", "DELUSER", "job"], false),
     ] {
         rests(&model, &primary.name);
+        // This makes the primary's file look as if a hook had seen the change.
+        let commands = [command.to_vec(), vec!["ACL", "SAVE"]];
         model
             .server(primary.address)
             .unwrap()
-            .call(command)
+            .call_all(&commands)
             .unwrap();
         logins::wait(
             &model,

@@ -382,7 +382,7 @@ fn normal_operation_logs_no_warning_and_blocks_nothing() {
         model.units().is_empty().then_some(()).ok_or(String::new())
     });
 
-    let log = model.juju(&["debug-log", "--replay", "--no-tail"]);
+    let log = model.juju(&["debug-log", "-n", "100000"]);
     let is_trouble = |line: &&str| {
         line.starts_with("unit-valkey-") && (line.contains(" WARNING ") || line.contains(" ERROR "))
     };

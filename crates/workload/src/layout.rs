@@ -270,6 +270,12 @@ impl Layout {
         self.run.join("users.led")
     }
 
+    /// Returns the record of the users that people had created when a hook last compared them with the other units.
+    #[must_use]
+    pub fn compared_users(&self) -> PathBuf {
+        self.run.join("users.compared")
+    }
+
     /// Returns the directory of the throw-away server.
     #[must_use]
     pub fn scratch(&self) -> PathBuf {
