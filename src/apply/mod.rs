@@ -155,6 +155,8 @@ pub use self::{
     },
 };
 
+pub(crate) use self::users_file::users_to_delete;
+
 // Earlier releases used these names.
 #[doc(hidden)]
 pub use self::processes::{

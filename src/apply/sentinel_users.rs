@@ -17,7 +17,7 @@ use workload::{Backend as _, Workload};
 use super::{
     PRIVATE, credentials,
     processes::accepted,
-    users_file::{ended_users, with_declared_users},
+    users_file::{users_to_delete, with_declared_users},
     workload,
 };
 
@@ -68,7 +68,7 @@ pub async fn keep_sentinel_users(ctx: &Context) -> anyhow::Result<()> {
     let file = read_sentinel_users(&workload).await?;
     let login = |line| (user_in(line), hashes_in(line));
     let running: BTreeSet<_> = listed.lines().map(login).collect();
-    let ended = ended_users(ctx, &file, &listed);
+    let ended = users_to_delete(ctx, &file, &listed).await;
     if file == text && ended.is_empty() && text.lines().all(|line| running.contains(&login(line))) {
         return Ok(());
     }

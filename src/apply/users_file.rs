@@ -3,7 +3,11 @@
 //! One line that the server refuses keeps it from starting. So a user that depends on what people or applications have
 //! written gets into the file only after a running server has accepted it.
 
-use crate::{clients::server_client, context::Context};
+use crate::{
+    clients::server_client,
+    context::{CLIENTS, Context},
+};
+use juju::Event;
 use planner::peer_data::DeclaredUser;
 use valkey::{
     Credentials, ServerClient, ValkeyError,
@@ -194,6 +198,33 @@ pub fn ended_users<'a>(context: &Context, file: &'a str, running: &'a str) -> Ve
         ended.extend(names.filter(|name| *name != "default" && !wanted.contains_key(*name)));
     }
     ended
+}
+
+/// As [`ended_users`], and those whose relation ended before this unit had a hook in which to write them to the file.
+pub(crate) async fn users_to_delete<'a>(
+    context: &Context,
+    file: &'a str,
+    running: &'a str,
+) -> Vec<&'a str> {
+    let mut ended = ended_users(context, file, running);
+    for name in ended_client_users(context, running) {
+        if !ended.contains(&name) && has_lost_relation(context, name).await {
+            ended.push(name);
+        }
+    }
+    ended
+}
+
+/// Returns whether the relation of a client's user ends with this hook, or does not exist.
+async fn has_lost_relation(context: &Context, user: &str) -> bool {
+    let number = user.split('-').nth(1).unwrap_or_default();
+    let id = format!("{CLIENTS}:{number}");
+    if matches!(context.env.event(), Event::RelationBroken(it) if it.id == id) {
+        return true;
+    }
+    // Only this tool asks the controller by the id of the relation.
+    let network = context.tools.network_get(CLIENTS, Some(&id)).await;
+    network.is_err_and(|error| error.relation_gone())
 }
 
 /// Reads the server's ACL file.

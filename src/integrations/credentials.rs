@@ -15,7 +15,7 @@ use juju::{
     hook_tools::{SecretContent, SecretSpec},
 };
 use planner::{
-    UnitName,
+    UnitName, lock,
     peer_data::UnitState,
     rotation::{self, Next, Phase},
 };
@@ -225,13 +225,20 @@ pub async fn advance_users(ctx: &mut Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the credentials generation that each unit with running processes has applied.
+/// Returns the credentials generation that each unit has applied whose processes may run.
 fn applied_generations(ctx: &Context) -> BTreeMap<UnitName, u64> {
     let juju = &ctx.juju;
-    let others = juju.peers.iter().filter(|(_, unit)| {
+    let app = &juju.app_wanted;
+    let others = juju.peers.iter().filter(|(name, unit)| {
         let runs = matches!(unit.data.state, UnitState::New | UnitState::Member);
+        // A unit that may start its server publishes that only when its hook ends, and would be locked out by then.
+        let holds_lock = lock::held_by(app.lock.as_ref(), name, &unit.data.lock);
+        let bootstraps = app
+            .bootstrap
+            .as_ref()
+            .is_some_and(|it| it.unit == **name && !it.done);
         // The server's version is published when the server starts for the first time.
-        runs && unit.data.server_version.is_some()
+        runs && unit.data.server_version.is_some() || (holds_lock || bootstraps) && !unit.dying
     });
     let number = |unit: &UnitName| juju.credentials_generations.get(unit).copied().unwrap_or(0);
     let mut done: BTreeMap<UnitName, u64> = others

@@ -138,7 +138,7 @@ async fn keep_added_users(
     let file = apply::read_server_users(ctx).await?;
     // The first line is that of `default`.
     let changes_default = kept.lines().next() != file.lines().next();
-    for name in apply::ended_users(ctx, &file, &own) {
+    for name in apply::users_to_delete(ctx, &file, &own).await {
         server.delete_user(name).await?;
         info!(user = name, "Deleted a user that no program needs any more");
     }

@@ -43,7 +43,8 @@ pub async fn flush(context: &mut Context) -> anyhow::Result<()> {
     let damaged = context.juju.app_damaged && context.juju.leads_still();
     let mut wanted = context.juju.app_wanted.to_databag();
     put_generation(&mut wanted, context.juju.app_credentials_generation);
-    if !context.juju.knows_client_users() {
+    // Users that this run has created are in the databag, although none was read from it.
+    if !context.juju.knows_client_users() && context.juju.app_wanted.client_users.is_empty() {
         // It stays as it is until somebody can read it.
         wanted.remove("client-users");
     }

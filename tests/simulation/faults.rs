@@ -5,9 +5,9 @@ use workload::Service;
 
 use crate::{
     clients::CLIENT_HOST,
-    juju::{Attachment, Failed, Hook, Life, agent},
+    juju::{Attachment, Failed, Hook, Life, agent, relations},
     losses,
-    machine::{self, Machine, STORAGE, Shelved},
+    machine::{self, Machine, STORAGE, Shelved, SlowStart},
     oracles,
     script::Fault,
     services,
@@ -37,7 +37,8 @@ fn later(ctx: &Ctx, after: Millis, act: impl FnOnce(&Ctx) + 'static) {
     });
 }
 
-fn heal(ctx: &Ctx, after: Millis, what: &'static str, act: impl FnOnce(&mut World) + 'static) {
+/// Ends a fault after a delay.
+pub fn heal(ctx: &Ctx, after: Millis, what: &'static str, act: impl FnOnce(&mut World) + 'static) {
     later(ctx, after, move |ctx| {
         ctx.with(|world| {
             world.note(90, || format!("healed: {what}"));
@@ -276,6 +277,41 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
             world.juju.config_version += 1;
             world.wake_agents();
         }),
+        Fault::SlowStarts {
+            unit,
+            starts,
+            takes,
+        } => slow_starts(ctx, unit, starts, SlowStart::Refuses(takes)),
+        Fault::SilentStarts {
+            unit,
+            starts,
+            takes,
+        } => slow_starts(ctx, unit, starts, SlowStart::Silent(takes)),
+        Fault::Relate { client } => {
+            if let Some(id) = ctx.with(|world| world.relate(client)) {
+                // The application asks in a hook of its own.
+                later(ctx, ctx.draw(0, 3_000), move |ctx| {
+                    ctx.with(|world| world.ask(id));
+                });
+            }
+        }
+        Fault::RemoveRelation { client } => ctx.with(|world| {
+            world.remove_relation(client);
+        }),
+        Fault::ForceRemoveRelation { client } => {
+            ctx.with(|world| world.force_remove_relation(client));
+        }
+        Fault::ForceRemoveApplication { client, after } => {
+            if let Some(id) = ctx.with(|world| world.remove_relation(client)) {
+                later(ctx, after, move |ctx| {
+                    ctx.with(|world| world.delete_relation(id));
+                });
+            }
+        }
+        Fault::ChangePasswords { users } => ctx.with(|world| {
+            world.juju.choose_passwords(users);
+            world.wake_agents();
+        }),
         Fault::FlushAll {} => ctx.with(|world| {
             let primary = world
                 .cluster
@@ -303,6 +339,14 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
             }
         }
     }
+}
+
+fn slow_starts(ctx: &Ctx, unit: u8, starts: u8, how: SlowStart) {
+    ctx.with(|world| {
+        if let Some(machine) = world.machines.get_mut(&unit) {
+            machine.slow_starts = vec![how; starts.into()];
+        }
+    });
 }
 
 fn user_server(ctx: &Ctx, unit: u8, command: &ServerCommand) {
@@ -374,6 +418,7 @@ fn power_off(ctx: &Ctx, unit: u8, disk: Disk) {
             known.exec.clear();
             known.confirm = None;
         }
+        relations::agent_ends(&mut world.juju, unit);
         let Some(machine) = world.machines.get_mut(&unit) else {
             return;
         };

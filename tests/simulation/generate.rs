@@ -46,6 +46,8 @@ pub fn script(seed: u64) -> Script {
             _ => end + rng.u64(10_000..80_000),
         };
     }
+    let added = additions(seed, &faults, known);
+    faults.extend(added);
     faults.sort_by_key(|(at, _)| *at);
     Script {
         seed,
@@ -54,6 +56,79 @@ pub fn script(seed: u64) -> Script {
         // Loading and copying that much takes seconds.
         mib: if rng.u8(0..4) == 0 { 500 } else { 0 },
         faults,
+    }
+}
+
+/// Returns client relations, changes of passwords and slow starts. They come close to the other `faults`, so that they
+/// meet those, and the run hardly gets longer.
+fn additions(seed: u64, faults: &[(Millis, Fault)], known: u8) -> Vec<(Millis, Fault)> {
+    let rng = &mut fastrand::Rng::with_seed(seed.wrapping_mul(0xc2b2_ae3d_27d4_eb4f) ^ 0xadd5);
+    let near = |rng: &mut fastrand::Rng| {
+        let (at, fault) = &faults[rng.usize(0..faults.len())];
+        match rng.u8(0..3) {
+            0 => at.saturating_sub(rng.u64(0..4_000)),
+            1 => at + rng.u64(0..4_000),
+            _ => at + rng.u64(0..=fault.duration() + 10_000),
+        }
+    };
+    let mut added = Vec::new();
+    for _ in 0..[0, 0, 0, 1, 1, 2][rng.usize(0..6)] {
+        let client = rng.u8(0..3);
+        let begin = if rng.bool() {
+            rng.u64(0..faults[0].0)
+        } else {
+            near(rng)
+        };
+        added.push((begin, Fault::Relate { client }));
+        let end = near(rng).max(begin + rng.u64(0..10_000));
+        let after = if rng.bool() { 0 } else { rng.u64(0..1_000) };
+        match rng.u8(0..6) {
+            0 => added.push((end, Fault::RemoveRelation { client })),
+            1 => added.push((end, Fault::ForceRemoveRelation { client })),
+            2 => added.push((end, Fault::ForceRemoveApplication { client, after })),
+            _ => {}
+        }
+    }
+    for _ in 0..[0, 0, 0, 0, 0, 0, 1, 2][rng.usize(0..8)] {
+        let users = if rng.bool() { 63 } else { rng.u8(1..64) };
+        added.push((near(rng), Fault::ChangePasswords { users }));
+    }
+    for (at, fault) in faults {
+        if let Some(unit) = restarted(rng, fault, known).filter(|_| rng.u8(0..3) == 0) {
+            let (starts, takes) = ([1, 1, 2, 7][rng.usize(0..4)], rng.u64(1_000..15_000));
+            let slow = if rng.bool() {
+                Fault::SlowStarts {
+                    unit,
+                    starts,
+                    takes,
+                }
+            } else {
+                Fault::SilentStarts {
+                    unit,
+                    starts,
+                    takes,
+                }
+            };
+            added.push((*at, slow));
+        }
+    }
+    added
+}
+
+/// Returns a unit whose server may start because of a fault.
+fn restarted(rng: &mut fastrand::Rng, fault: &Fault, known: u8) -> Option<u8> {
+    match *fault {
+        Fault::KillServer { unit }
+        | Fault::KillUnit { unit }
+        | Fault::FreezeServer { unit, .. }
+        | Fault::FreezeMachine { unit, .. }
+        | Fault::Reboot { unit, .. }
+        | Fault::LoseDisk { unit, .. }
+        | Fault::MoveAddress { unit, .. }
+        | Fault::DetachStorage { unit, .. } => Some(unit),
+        Fault::RebootAll { .. } | Fault::StartOption { .. } => Some(rng.u8(0..known)),
+        Fault::AddUnit {} | Fault::AddUnitReusing {} => Some(known - 1),
+        _ => None,
     }
 }
 

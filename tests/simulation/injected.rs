@@ -24,7 +24,7 @@ use planner::{
 
 use redis::Value;
 use testkit::models::{SentinelCommand, ServerCommand, protocol};
-use valkey::{Endpoint, simulation::Reply};
+use valkey::{Endpoint, limits::SENTINEL_PORT, simulation::Reply};
 
 use crate::{
     generate, machine, oracles,
@@ -46,6 +46,12 @@ enum Commands {
     ResetAll,
     /// The lease is taken from any holder.
     StealLease,
+    /// Sentinels get no users of related applications.
+    NoClientOnSentinels,
+    /// No user is deleted.
+    KeepUsers,
+    /// A running server keeps the password with which it logs in to a primary.
+    KeepReplicationPassword,
 }
 
 /// What is deliberately wrong with the charm: its decisions, or the commands that it sends.
@@ -108,7 +114,16 @@ const BLIND: Duration = Duration::from_millis(500);
 /// Replaces a command of the charm if it is deliberately wrong.
 pub fn instead(process: &Process, to: &Endpoint, command: &[&[u8]]) -> Option<Reply> {
     match (process.ctx.with(|world| world.wrong.commands), command) {
-        (Commands::BlindSwitchover, [b"CLIENT", b"PAUSE", ..]) => {}
+        (Commands::BlindSwitchover, [b"CLIENT", b"PAUSE", ..])
+        | (
+            Commands::KeepReplicationPassword,
+            [b"CONFIG", b"SET", b"masterauth" | b"primaryauth", _],
+        ) => {}
+        (Commands::NoClientOnSentinels, [b"ACL", b"SETUSER", name, ..])
+            if to.port() == SENTINEL_PORT && name.starts_with(b"relation-") => {}
+        (Commands::KeepUsers, [b"ACL", b"DELUSER", _]) => {
+            return Some(Reply::Value(Duration::ZERO, Value::Int(1)));
+        }
         (Commands::BlindSwitchover, [b"FAILOVER", b"TO", target, ..]) => {
             switch_blindly(process, to.host(), &String::from_utf8_lossy(target));
         }
@@ -313,7 +328,36 @@ pub const INJECTED: &[Injected] = &[
             60000 remove-unit 0",
         breaks: &["O1"],
     },
+    Injected {
+        name: "gives Sentinels no users of clients",
+        wrong: || with_commands(Commands::NoClientOnSentinels),
+        script: "seed=1 units=3 juju=3.6
+            60000 relate 0",
+        breaks: &["client"],
+    },
+    Injected {
+        name: "deletes no user",
+        wrong: || with_commands(Commands::KeepUsers),
+        script: "seed=1 units=3 juju=3.6
+            50000 relate 1
+            70000 remove-relation 1",
+        breaks: &["revoked"],
+    },
+    Injected {
+        name: "keeps the old password for replication",
+        wrong: || with_commands(Commands::KeepReplicationPassword),
+        script: "seed=1 units=3 juju=3.6
+            60000 change-passwords 63",
+        breaks: &["passwords"],
+    },
 ];
+
+fn with_commands(commands: Commands) -> Wrong {
+    Wrong {
+        commands,
+        ..Wrong::real()
+    }
+}
 
 fn with_plan(plan: fn(&Observation) -> Plan) -> Wrong {
     Wrong {

@@ -56,10 +56,23 @@ pub struct Machine {
     pub fuse: Option<u64>,
     /// Number of changes until an answer is lost.
     pub lose_answer: Option<u64>,
+    /// The next starts of its server that are slow.
+    pub slow_starts: Vec<SlowStart>,
+    /// When its server last started.
+    pub server_started_at: Millis,
     /// When it last booted.
     pub booted_at: Millis,
     /// Notified when something happens on the machine.
     pub news: Arc<Notify>,
+}
+
+/// A start after which the server runs for a time without answering.
+#[derive(Debug, Clone, Copy)]
+pub enum SlowStart {
+    /// It does not listen yet.
+    Refuses(Millis),
+    /// It listens, and requests wait in its sockets.
+    Silent(Millis),
 }
 
 /// A service, as systemd sees it.
@@ -103,6 +116,8 @@ impl Machine {
             loses_settings_until: 0,
             fuse: None,
             lose_answer: None,
+            slow_starts: Vec::new(),
+            server_started_at: 0,
             booted_at: now,
             news: Arc::default(),
         }

@@ -20,6 +20,7 @@ mod machine;
 mod oracles;
 mod person;
 mod process;
+mod promises;
 mod regressions;
 mod run;
 mod scenarios;

@@ -374,6 +374,24 @@ pub fn server_starts(world: &mut World, unit: u8, follow: Option<&str>) {
     }
 }
 
+/// Checks the charm's kill of a server. Only one that has been the primary since its start can acknowledge writes that
+/// would be lost.
+pub fn killed(world: &mut World, unit: u8) {
+    let machine = &world.machines[&unit];
+    let number = world.cluster.machine_number(&machine.host);
+    let mut takeovers = world.cluster.takeovers().iter();
+    if !takeovers.any(|it| it.by.machine == number && it.at >= machine.server_started_at) {
+        let what =
+            format!("valkey/{unit} kills a server that has not been the primary since its start");
+        world.report("killed", what);
+    }
+}
+
+/// Reports that a data set is moved away. No fault of the simulation damages one.
+pub fn set_aside(world: &mut World, unit: u8) {
+    world.report("set-aside", format!("valkey/{unit} sets intact data aside"));
+}
+
 /// Checks that a unit does not take the lease from another one that has neither released nor lost it.
 pub fn leased(world: &mut World, unit: u8) {
     world.note(u64::from(unit) << 8 | 0x61, || {
@@ -391,7 +409,8 @@ pub fn leased(world: &mut World, unit: u8) {
             || world.oracles.flushed.is_some_and(|moment| moment >= at);
         let left = || {
             let other = world.juju.units.get(&other);
-            other.is_none_or(|unit| unit.data.state == UnitState::Left)
+            // The lease counts only with the name of a unit that Juju knows, and a forced removal leaves no state.
+            other.is_none_or(|unit| unit.data.state == UnitState::Left || unit.life == Life::Gone)
         };
         if other != unit && !ended && !lost && !left() {
             world.report(
@@ -555,6 +574,11 @@ pub fn gaps(world: &mut World) {
                 | Fault::AgentAway { .. }
                 | Fault::LoseWakeups { .. }
                 | Fault::KillWatcher { .. }
+                | Fault::Relate { .. }
+                | Fault::RemoveRelation { .. }
+                | Fault::ForceRemoveRelation { .. }
+                | Fault::ForceRemoveApplication { .. }
+                | Fault::ChangePasswords { .. }
         )
     });
     // After all units have left, no unit answers until another one is added.

@@ -216,6 +216,16 @@ impl valkey::simulation::Network for Process {
         self.at_once(reply)
     }
 
+    fn log_in(&self, to: &Endpoint, user: &str, password: &str) -> Reply {
+        if self.dead.get() {
+            return Reply::Silence;
+        }
+        let reply = self
+            .ctx
+            .with(|world| protocol::log_in(&mut world.cluster, &self.host, to, user, password));
+        self.at_once(reply)
+    }
+
     fn is_open(&self, to: &Endpoint, greeting: &redis::Value) -> bool {
         self.ctx
             .with(|world| protocol::is_open(&world.cluster, &self.host, to, greeting))
@@ -457,7 +467,10 @@ impl workload::simulation::Machine for Process {
     }
 
     fn remove_data(&self) {
-        self.on_machine(|world| world.cluster.preserve_data(&self.host, true));
+        self.on_machine(|world| {
+            oracles::set_aside(world, self.unit);
+            world.cluster.preserve_data(&self.host, true);
+        });
     }
 
     fn saved_position(&self) -> Option<(String, u64)> {
@@ -515,6 +528,7 @@ impl workload::simulation::Machine for Process {
                 world.note_of(self.unit, 70, || {
                     format!("valkey/{} kills its server", self.unit)
                 });
+                oracles::killed(world, self.unit);
                 world.cluster.kill_server(&self.host);
             }
             runs

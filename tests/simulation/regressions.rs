@@ -484,7 +484,7 @@ fn no_unit_starts_empty_while_a_departing_unit_has_the_data() {
 fn no_unit_starts_empty_because_the_data_is_detached() {
     holds(
         "seed=25503 units=2 juju=3.6
-         10000 agent-away 0 21000
+         10000 agent-away 0 80000
          10000 add-unit
          20000 remove-unit 1
          90000 detach-storage 0 13000
@@ -776,5 +776,75 @@ fn a_replica_that_was_never_promotable_gets_its_log_before_it_is_promoted() {
          90088 detach-storage 2 48128
          90160 remove-unit 2
          103156 kill-server 1",
+    );
+}
+
+/// The leader created the first two users in one hook, and recorded only one. The other application lost its login.
+#[test]
+fn two_applications_keep_the_users_that_they_got_in_one_hook() {
+    holds(
+        "seed=780 units=2 juju=4.0
+         5000 relate 1
+         5717 relate 2
+         6964 detach-storage 0 14000",
+    );
+}
+
+/// The charm asked for its address in the name of the hook's relation, which was gone.
+#[test]
+fn no_hook_fails_after_a_related_application_was_removed_by_force() {
+    holds(
+        "seed=1 units=3 juju=4.0
+         50000 relate 0
+         70000 force-remove-application 0 0",
+    );
+}
+
+/// The charm took a relation that was gone for one that it could not read at the moment, and kept its user.
+#[test]
+fn a_user_ends_with_a_relation_that_was_removed_by_force() {
+    for client in 0..3 {
+        holds(&format!(
+            "seed=1 units=3 juju=4.0
+             50000 relate {client}
+             70000 force-remove-relation {client}"
+        ));
+    }
+}
+
+/// The watcher took the new process of a former primary for the frozen old one, and killed it after each start.
+#[test]
+fn a_former_primary_may_start_slowly() {
+    for how in ["slow", "silent"] {
+        holds(&format!(
+            "seed=2 units=3 juju=3.6
+             0 move-leader 0
+             60000 {how}-starts 0 7 3000
+             60000 reboot 0 20000"
+        ));
+    }
+}
+
+/// The leader changed the passwords while a new unit was in the hook that started its server. That server kept the old
+/// ones, and the charm could never log in to it again.
+#[test]
+fn a_change_of_passwords_waits_for_a_unit_that_starts_its_server() {
+    holds(
+        "seed=1 units=3 juju=3.6
+         60000 add-unit
+         60000 slow-starts 3 1 9000
+         65000 change-passwords 63",
+    );
+}
+
+/// The leader gave the user to a unit that had no hook until the relation had ended. That unit never deleted it.
+#[test]
+fn a_user_ends_on_a_unit_that_has_missed_its_relation() {
+    holds(
+        "seed=1 units=3 juju=3.6
+         0 move-leader 0
+         50000 agent-away 1 30000
+         51000 relate 1
+         65000 remove-relation 1",
     );
 }

@@ -14,6 +14,7 @@ use crate::{
     losses, machine,
     oracles::{self, Oracles, Violation},
     person,
+    promises::{Patience, State},
     script::Script,
     trace::Trace,
     world::{Ctx, World},
@@ -172,6 +173,7 @@ async fn run(ctx: &Ctx, script: &Script, until: Millis) {
     let last = ends.max().unwrap_or(0).max(oracles::DEPLOYED) + 5_000;
     let mut settled_since: Option<Millis> = None;
     let mut unsettled_since = 0;
+    let mut patience = Patience::default();
     loop {
         ctx.sleep(INTERVAL).await;
         if let Some(why) = machine::panicked() {
@@ -182,6 +184,10 @@ async fn run(ctx: &Ctx, script: &Script, until: Millis) {
             return;
         }
         let (now, script_now) = (ctx.now(), ctx.script_now());
+        if script_now >= last.max(until) + 2 * SETTLE_LIMIT {
+            ctx.with(|world| world.report("unsettled", "the application does not stay stable"));
+            return;
+        }
         let why = undecorated(|| oracles::unsettled_for_any_unit(ctx));
         if script_now < last {
             unsettled_since = now;
@@ -194,15 +200,21 @@ async fn run(ctx: &Ctx, script: &Script, until: Millis) {
         let Some(why) = why else {
             unsettled_since = now;
             let since = *settled_since.get_or_insert(now);
-            if script_now >= last.max(until) && now >= since + AFTERMATH {
+            let end = match ctx.with(|world| patience.check(world, script_now)) {
+                State::Kept => last.max(until),
+                State::Unannounced => Millis::MAX,
+                State::Open => continue,
+            };
+            if script_now >= end && now >= since + AFTERMATH {
                 return;
             }
             if now >= since + CALM {
-                leave_out_quiet_time(ctx, script, last.max(until));
+                leave_out_quiet_time(ctx, script, end);
             }
             continue;
         };
         settled_since = None;
+        patience = Patience::default();
         if now >= unsettled_since + SETTLE_LIMIT {
             ctx.with(|world| world.report("unsettled", why));
             return;
@@ -232,6 +244,7 @@ fn leave_out_quiet_time(ctx: &Ctx, script: &Script, end: Millis) {
             next.unwrap_or(end).min(end.max(now))
         })
     });
+    let next = next.filter(|next| *next < Millis::MAX);
     if let Some(next) = next.filter(|next| *next > now + 2 * CALM) {
         ctx.skip(next - now - CALM);
     }

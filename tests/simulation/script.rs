@@ -138,6 +138,21 @@ faults! {
     DetachStorage "detach-storage" (unit: u8, duration: Millis);
     /// A setting changes that the server reads only at start.
     StartOption "start-option" (value: u64);
+    /// After each of its next `starts`, the server of a unit refuses connections for a time.
+    SlowStarts "slow-starts" (unit: u8, starts: u8, takes: Millis);
+    /// The same, but the server accepts connections and is silent.
+    SilentStarts "silent-starts" (unit: u8, starts: u8, takes: Millis);
+    /// A client application is related, unless it is already. Number 0 uses version 1 of the interface, the others use
+    /// the one without a version, and number 2 belongs to another model.
+    Relate "relate" (client: u8);
+    /// The relation of a client application is removed normally.
+    RemoveRelation "remove-relation" (client: u8);
+    /// It is removed by force: at once, and without any hook.
+    ForceRemoveRelation "force-remove-relation" (client: u8);
+    /// A client application is removed by force. Its relation is gone after a time, but the hooks for its end still run.
+    ForceRemoveApplication "force-remove-application" (client: u8, after: Millis);
+    /// The secret of option `system-users` gets new passwords. `users` has one bit for each internal user.
+    ChangePasswords "change-passwords" (users: u8);
     /// A user runs `FLUSHALL` on the primary.
     FlushAll "flush-all" ();
     /// A user sets `min-replicas-to-write`.

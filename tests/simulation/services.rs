@@ -13,9 +13,11 @@ use workload::{
 };
 
 use crate::{
-    machine::{Task, layout},
+    faults, losses,
+    machine::{SlowStart, Task, layout},
     oracles,
     process::{Process, Purpose},
+    script::Fault,
     world::{Ctx, World, ms},
 };
 
@@ -88,7 +90,7 @@ async fn keep(ctx: Ctx, unit: u8, service: Service) {
                 Box::pin(pre_start::run(&layout().offline_state_file()))
                     .await
                     .is_ok()
-                    && ctx.with(|world| start_server(world, unit))
+                    && start_server(&ctx, unit)
                     && {
                         ended(&ctx, unit, service).await;
                         ctx.with(|world| {
@@ -145,22 +147,57 @@ fn text(world: &World, unit: u8, path: &Path) -> Option<String> {
 }
 
 /// Starts the server from its files. Returns false if they are missing.
-fn start_server(world: &mut World, unit: u8) -> bool {
+fn start_server(ctx: &Ctx, unit: u8) -> bool {
     let layout = layout();
-    let files =
-        text(world, unit, &layout.server_config()).zip(text(world, unit, &layout.server_users()));
-    let Some(((settings, users), host)) = files.zip(world.host(unit).map(str::to_owned)) else {
+    let files = ctx.with(|world| {
+        text(world, unit, &layout.server_config()).zip(text(world, unit, &layout.server_users()))
+    });
+    let Some((settings, users)) = files else {
         return false;
     };
-    if runs(world, unit, Service::Server) {
-        return true;
+    if let Some(SlowStart::Silent(takes)) = ctx.with(|world| launch(world, unit, &settings, &users))
+    {
+        let started_at = ctx.now();
+        faults::heal(ctx, takes, "start", move |world| {
+            let machine = world.machines.get(&unit);
+            // A frozen machine resumes its server itself.
+            let same =
+                machine.filter(|it| it.server_started_at == started_at && !it.gate.is_closed());
+            if let Some(machine) = same {
+                world.cluster.thaw_server(&machine.host);
+            }
+        });
     }
+    true
+}
+
+/// Starts the server's process, unless it runs. Returns how the start is slow, if it is.
+fn launch(world: &mut World, unit: u8, settings: &str, users: &str) -> Option<SlowStart> {
+    if runs(world, unit, Service::Server) {
+        return None;
+    }
+    let machine = world.machines.get_mut(&unit)?;
+    machine.server_started_at = world.now;
+    let (host, slow) = (machine.host.clone(), machine.slow_starts.pop());
     let follow = settings
         .lines()
         .find_map(|line| line.strip_prefix("replicaof ")?.split(' ').next());
     oracles::server_starts(world, unit, follow);
-    world.cluster.start_server_from(&host, &settings, &users);
-    true
+    if let Some(SlowStart::Refuses(duration) | SlowStart::Silent(duration)) = slow {
+        world.note_of(unit, 74, || {
+            format!("the start of valkey/{unit} is slow: {slow:?}")
+        });
+        // The guarantees are those for any server that does not answer.
+        losses::fault_begins(world, &Fault::FreezeServer { unit, duration });
+    }
+    if let Some(SlowStart::Refuses(takes)) = slow {
+        world.cluster.delay_start(&host, takes);
+    }
+    world.cluster.start_server_from(&host, settings, users);
+    if let Some(SlowStart::Silent(_)) = slow {
+        world.cluster.freeze_server(&host);
+    }
+    slow
 }
 
 /// Starts Sentinel if its files require passwords.

@@ -394,7 +394,10 @@ impl Connection {
         if login.internal && !is_trusted(endpoint.host()) {
             return Err(unreachable(NOT_A_UNIT));
         }
-        match timeout(CONNECT_TIMEOUT, crate::simulation::connect(endpoint)).await {
+        let user = login.user.as_deref().unwrap_or("default");
+        let password = login.password.as_deref().unwrap_or_default();
+        let logged_in = crate::simulation::log_in(endpoint, user, password);
+        match timeout(CONNECT_TIMEOUT, logged_in).await {
             Ok(Some(Value::ServerError(error))) => {
                 Err(ValkeyError::sort(endpoint, "AUTH", &error.into()))
             }

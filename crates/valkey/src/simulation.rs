@@ -38,6 +38,11 @@ pub trait Network {
     /// The value of the reply is the greeting by which [`Network::is_open`] knows the connection.
     fn connect(&self, to: &Endpoint) -> Reply;
 
+    /// As [`Network::connect`], with a login that the process may refuse.
+    fn log_in(&self, to: &Endpoint, _user: &str, _password: &str) -> Reply {
+        self.connect(to)
+    }
+
     /// Returns whether the process that replied with `greeting` still runs, as far as the caller is told.
     fn is_open(&self, _to: &Endpoint, _greeting: &Value) -> bool {
         true
@@ -140,6 +145,11 @@ async fn late_reply(number: u64) -> Option<Reply> {
 /// Connects to `to`; `None` if nobody listens there.
 pub(crate) async fn connect(to: &Endpoint) -> Option<Value> {
     wait(network(|network| network.connect(to))?).await
+}
+
+/// Connects to `to` and logs in; `None` if nobody listens there.
+pub(crate) async fn log_in(to: &Endpoint, user: &str, password: &str) -> Option<Value> {
+    wait(network(|network| network.log_in(to, user, password))?).await
 }
 
 /// Sends a command over the connection to `to` that began with `greeting`; `None` if it has ended.

@@ -10,6 +10,8 @@ use tokio::task::AbortHandle;
 
 use super::{
     Attachment, Failed, Hook, Life, RelatedUnit, UPDATE_STATUS,
+    relations::{self, ENDPOINT},
+    secrets::{self, CHOSEN},
     tools::{RELATION, Staged, apply},
 };
 use crate::{
@@ -139,6 +141,8 @@ pub fn environment(unit: u8, hook: Hook, ctx: &Ctx) -> Environment {
         Hook::Changed(other) => (relation("changed"), Some(other)),
         Hook::AppChanged => (relation("changed"), None),
         Hook::Departed(other) => (relation("departed"), Some(other)),
+        Hook::Client(_, stage) => (format!("hooks/{ENDPOINT}-relation-{}", stage.word()), None),
+        Hook::SecretChanged => (simple("secret-changed"), None),
         Hook::UpdateStatus => (simple("update-status"), None),
         Hook::Stop => (simple("stop"), None),
         Hook::Remove => (simple("remove"), None),
@@ -148,6 +152,7 @@ pub fn environment(unit: u8, hook: Hook, ctx: &Ctx) -> Environment {
     let mut variables = vec![
         ("JUJU_UNIT_NAME", format!("valkey/{unit}")),
         ("JUJU_MODEL_NAME", "simulated".to_owned()),
+        ("JUJU_MODEL_UUID", "model".to_owned()),
         ("JUJU_CHARM_DIR", CHARM.to_owned()),
         ("JUJU_DISPATCH_PATH", path),
         // Nothing may be installed on the machine that runs the simulation.
@@ -174,6 +179,10 @@ pub fn environment(unit: u8, hook: Hook, ctx: &Ctx) -> Environment {
                 ("JUJU_REMOTE_UNIT", remote.unwrap_or_default()),
             ]);
         }
+        Hook::Client(id, stage) => {
+            variables.extend(ctx.with(|world| world.juju.relations[&id].variables(id, stage)));
+        }
+        Hook::SecretChanged => variables.push(("JUJU_SECRET_ID", CHOSEN.to_owned())),
         Hook::Confirm(_) => {
             variables.push(("JUJU_ACTION_NAME", "confirm-data-source".to_owned()));
         }
@@ -191,6 +200,10 @@ fn begin(world: &mut World, unit: u8, hook: Hook) -> Vec<tokio::sync::oneshot::S
     world.note_of(unit, 30, || format!("valkey/{unit} begins {hook:?}"));
     if hook == Hook::StorageDetaching {
         oracles::departure_begins(world, unit);
+    }
+    relations::hook_begins(&mut world.juju, unit, hook);
+    if hook == Hook::SecretChanged {
+        world.juju.announce_revision(unit);
     }
     let of = |world: &World, other: u8| {
         let known = &world.juju.units[&other];
@@ -322,14 +335,19 @@ fn conclude(
 
 /// Makes the changes of a run visible to all units at the same time.
 fn commit(world: &mut World, unit: u8, staged: &Staged) -> (bool, String) {
-    let of_leader = !staged.app.is_empty() || !staged.secrets.is_empty();
+    let of_leader =
+        !staged.app.is_empty() || !staged.answers.is_empty() || staged.secrets.changes_any();
     if of_leader && !world.juju.is_leader(unit) {
         return (
             false,
             "the leadership was lost before the commit".to_owned(),
         );
     }
-    world.juju.secrets.extend(staged.secrets.clone());
+    if let Some(why) = relations::refusal(&world.juju, staged) {
+        return (false, why);
+    }
+    secrets::commit(&mut world.juju, unit, &staged.secrets);
+    relations::commit(world, staged);
     if let Some(known) = world.juju.units.get_mut(&unit) {
         let before = known.bag.clone();
         apply(&mut known.bag, &staged.unit);
@@ -365,6 +383,7 @@ fn take_effect(world: &mut World, unit: u8, hook: Hook, script_now: Millis) {
         Variant::Juju36 => world.rng.u64(100..2_000),
         Variant::Juju40 | Variant::Silent => world.rng.u64(500..10_000),
     };
+    relations::hook_succeeded(&mut world.juju, unit, hook);
     let Some(known) = world.juju.units.get_mut(&unit) else {
         return;
     };
@@ -391,7 +410,12 @@ fn take_effect(world: &mut World, unit: u8, hook: Hook, script_now: Millis) {
         Hook::Remove => {
             known.life = Life::Dead;
         }
-        Hook::Joined(_) | Hook::Departed(_) | Hook::Exec | Hook::Confirm(_) => {}
+        Hook::Joined(_)
+        | Hook::Departed(_)
+        | Hook::Client(..)
+        | Hook::SecretChanged
+        | Hook::Exec
+        | Hook::Confirm(_) => {}
     }
     match hook {
         Hook::StorageDetaching => crate::faults::shelve(world, unit),

@@ -1,7 +1,9 @@
 //! A small model of Juju: units and their lifecycle, databags, leadership, storage, and the order of hooks.
 
 pub mod agent;
+pub mod relations;
 mod resolver;
+pub mod secrets;
 pub mod tools;
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -15,6 +17,10 @@ use serde_json::Value;
 use testkit::models::Millis;
 use tokio::sync::{Notify, oneshot};
 
+use self::{
+    relations::{Progress, Relation, Stage},
+    secrets::{Secret, Tracked},
+};
 use crate::{
     script::Variant,
     world::{Ctx, World, number},
@@ -52,6 +58,10 @@ pub enum Hook {
     Changed(u8),
     AppChanged,
     Departed(u8),
+    /// A hook of the client relation with this number.
+    Client(u32, Stage),
+    /// The secret of option `system-users` has a new revision.
+    SecretChanged,
     UpdateStatus,
     Stop,
     Remove,
@@ -105,17 +115,6 @@ pub struct Shown {
     pub message: String,
 }
 
-/// A secret of the application.
-#[derive(Debug, Clone)]
-pub struct Secret {
-    /// The latest revision.
-    pub revision: u32,
-    /// Its label.
-    pub label: String,
-    /// Its content.
-    pub content: BTreeMap<String, String>,
-}
-
 /// A unit.
 #[allow(clippy::struct_excessive_bools, reason = "facts of the agent's state")]
 pub struct Unit {
@@ -147,6 +146,10 @@ pub struct Unit {
     pub members: BTreeMap<u8, RelatedUnit>,
     /// Version of the application's databag that the charm has been notified of.
     pub app_seen: u64,
+    /// The client relations that its agent knows, by number.
+    pub relations: BTreeMap<u32, Progress>,
+    /// What it knows of the secret of option `system-users`, once it has read that.
+    pub tracked: Option<Tracked>,
     /// Whether the machine has rebooted and `start` has not run since.
     pub rebooted: bool,
     /// A hook that failed.
@@ -189,6 +192,10 @@ pub struct Juju {
     pub shown: Shown,
     /// Its secrets, by id.
     pub secrets: BTreeMap<String, Secret>,
+    /// The secret of option `system-users`, if the option is set.
+    pub chosen: Option<Secret>,
+    /// All client relations that have ever existed, by number.
+    pub relations: BTreeMap<u32, Relation>,
     /// Number of secrets created so far.
     pub secrets_made: u32,
     /// Version of the application's databag. It rises with each change.
@@ -220,6 +227,8 @@ impl Juju {
             app: AppData::default(),
             shown: Shown::default(),
             secrets: BTreeMap::new(),
+            chosen: None,
+            relations: BTreeMap::new(),
             secrets_made: 0,
             app_version: 0,
             leader: None,
@@ -252,6 +261,8 @@ impl Juju {
                 notified_leader: false,
                 members: BTreeMap::new(),
                 app_seen: 0,
+                relations: BTreeMap::new(),
+                tracked: None,
                 rebooted: false,
                 failed: None,
                 exec: Vec::new(),
@@ -362,6 +373,7 @@ pub async fn controller(ctx: Ctx) {
         ctx.with(|world| {
             let now = world.now;
             world.delete_units();
+            world.delete_relations();
             elect(world, now);
         });
     }

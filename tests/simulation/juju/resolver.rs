@@ -29,8 +29,17 @@ impl Juju {
         if unit.installed && !unit.created && alive {
             return Some(Hook::RelationCreated);
         }
+        if alive
+            && unit.installed
+            && let Some(hook) = self.new_relation(unit)
+        {
+            return Some(hook);
+        }
         if alive && unit.installed && self.is_leader(number) && !unit.notified_leader {
             return Some(Hook::LeaderElected);
+        }
+        if alive && self.has_new_revision(unit) {
+            return Some(Hook::SecretChanged);
         }
         if !unit.exec.is_empty() {
             return Some(Hook::Exec);
@@ -45,7 +54,10 @@ impl Juju {
         if alive {
             self.living(number, unit, script_now)
         } else {
-            Some(Self::leaving(unit))
+            Some(
+                self.client_hook(unit)
+                    .unwrap_or_else(|| Self::leaving(unit)),
+            )
         }
     }
 
@@ -68,6 +80,9 @@ impl Juju {
         }
         if !unit.started {
             return Some(Hook::Start);
+        }
+        if let Some(hook) = self.client_hook(unit) {
+            return Some(hook);
         }
         if let Some((member, _)) = unit.members.iter().find(|(_, member)| member.changed_due) {
             return Some(Hook::Changed(*member));
@@ -117,7 +132,9 @@ impl Juju {
             let due = failed.map_or(unit.update_at.saturating_sub(script_now), |failed| {
                 failed.until.saturating_sub(now)
             });
-            due.max(unit.away_until.saturating_sub(now))
+            // Hooks may have become due while the agent was away.
+            let away = unit.away_until.saturating_sub(now);
+            if away > 0 { away } else { due }
         })
     }
 }

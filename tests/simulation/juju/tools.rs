@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use juju::Databag;
 use serde_json::{Map, Value, json};
 
-use super::{Secret, Shown};
+use super::{
+    Shown, relations,
+    secrets::{self, CHOSEN},
+};
 use crate::{
     juju::Life,
     machine::STORAGE,
@@ -23,8 +26,10 @@ pub struct Staged {
     pub unit: Databag,
     /// Changes of the application's databag.
     pub app: Databag,
-    /// Secrets that were created or changed.
-    pub secrets: BTreeMap<String, Secret>,
+    /// Changes of the application's databags in client relations, by their number.
+    pub answers: BTreeMap<u32, Databag>,
+    /// Changes of secrets.
+    pub secrets: secrets::Changes,
     /// Why the running action failed.
     pub failed: Option<String>,
 }
@@ -41,7 +46,7 @@ pub fn apply(bag: &mut Databag, changes: &Databag) {
 }
 
 /// Returns the value that follows a flag.
-fn after<'a>(arguments: &[&'a str], flag: &str) -> Option<&'a str> {
+pub fn after<'a>(arguments: &[&'a str], flag: &str) -> Option<&'a str> {
     let at = arguments.iter().position(|argument| *argument == flag)?;
     arguments.get(at + 1).copied()
 }
@@ -68,11 +73,15 @@ pub fn run(
     };
     let has = |word: &str| arguments.contains(&word);
     let last = arguments.last().copied().unwrap_or_default();
+    if let Some(answer) = relations::tool(&world.juju, process, tool, arguments, stdin) {
+        return answer;
+    }
     let value = match tool {
         "relation-ids" => {
             let there = last == "valkey-peers" && known.entered;
             json!(if there { vec![RELATION] } else { vec![] })
         }
+        "relation-list" if has("--app") => json!("valkey"),
         "relation-list" => {
             let members = known.members.keys();
             members.map(|member| format!("valkey/{member}")).collect()
@@ -110,7 +119,13 @@ pub fn run(
             return Ok(Vec::new());
         }
         "is-leader" => json!(world.juju.is_leader(me)),
-        "config-get" => json!({"databases": 16 + world.juju.option}),
+        "config-get" => {
+            let mut config = json!({"databases": 16 + world.juju.option});
+            if world.juju.chosen.is_some() {
+                config["system-users"] = json!(CHOSEN);
+            }
+            config
+        }
         "goal-state" => {
             let units: Map<String, Value> = world
                 .juju
@@ -120,7 +135,7 @@ pub fn run(
                     (format!("valkey/{unit}"), json!({"status": status}))
                 })
                 .collect();
-            json!({"units": units, "relations": {}})
+            json!({"units": units, "relations": relations::goal_state(&world.juju)})
         }
         "status-get" if has("--application=true") => {
             if !world.juju.is_leader(me) {
@@ -158,29 +173,13 @@ pub fn run(
             Some(id) if id == last => json!({"kind": "filesystem", "location": STORAGE}),
             _ => return Err(format!("storage \"{last}\" not found")),
         },
+        "unit-get" => json!(process.host),
         "network-get" => json!({
             "bind-addresses": [{"interface-name": "eth0", "addresses": [{"value": process.host}]}],
             "ingress-addresses": [process.host],
         }),
-        "secret-add" | "secret-set" => return write_secret(world, process, tool, arguments),
-        "secret-get" => {
-            let staged = process.staged.borrow();
-            let secret = staged
-                .secrets
-                .get(last)
-                .or_else(|| world.juju.secrets.get(last))
-                .ok_or_else(|| format!("secret {last:?} not found"))?;
-            json!(secret.content)
-        }
-        "secret-info-get" => {
-            let label = after(arguments, "--label");
-            let secrets = &world.juju.secrets;
-            let found = secrets
-                .iter()
-                .find(|(id, secret)| *id == last || Some(secret.label.as_str()) == label);
-            let (id, secret) = found.ok_or_else(|| format!("secret {last:?} not found"))?;
-            let id = id.trim_start_matches("secret:");
-            json!({id: {"revision": secret.revision, "label": secret.label, "owner": "application"}})
+        _ if tool.starts_with("secret-") => {
+            return secrets::tool(&mut world.juju, process, tool, arguments);
         }
         "action-get" => match &known.action {
             Some(parameters) => parameters.clone(),
@@ -195,48 +194,15 @@ pub fn run(
         | "open-port"
         | "close-port"
         | "action-set"
-        | "action-log"
-        | "secret-remove" => return Ok(Vec::new()),
+        | "action-log" => return Ok(Vec::new()),
         other => return Err(format!("unknown command {other:?}")),
     };
     Ok(value.to_string().into_bytes())
 }
 
-fn json_of(bag: &Databag) -> Vec<u8> {
+/// Prints a databag.
+pub fn json_of(bag: &Databag) -> Vec<u8> {
     serde_json::to_vec(bag).expect("texts are JSON")
-}
-
-fn write_secret(
-    world: &mut World,
-    process: &Process,
-    tool: &str,
-    arguments: &[&str],
-) -> Result<Vec<u8>, String> {
-    if !world.juju.is_leader(process.unit) {
-        return Err("permission denied: this unit is not the leader".to_owned());
-    }
-    let file = after(arguments, "--file").ok_or("a secret needs content")?;
-    let content = std::fs::read(file).map_err(|error| error.to_string())?;
-    let content = serde_json::from_slice(&content).map_err(|error| error.to_string())?;
-    let mut staged = process.staged.borrow_mut();
-    let (id, before) = if tool == "secret-set" {
-        let id = arguments[0].to_owned();
-        let known = world.juju.secrets.get(&id);
-        (id.clone(), Some(known.ok_or("secret not found")?.clone()))
-    } else {
-        world.juju.secrets_made += 1;
-        (format!("secret:simulated{}", world.juju.secrets_made), None)
-    };
-    let secret = Secret {
-        revision: before.as_ref().map_or(1, |before| before.revision + 1),
-        label: before.map_or_else(
-            || after(arguments, "--label").unwrap_or_default().to_owned(),
-            |before| before.label,
-        ),
-        content,
-    };
-    staged.secrets.insert(id.clone(), secret);
-    Ok(id.into_bytes())
 }
 
 impl World {

@@ -41,6 +41,8 @@ pub(super) struct Machine {
     pub(super) slow_disk: bool,
     pub(super) full_disk: bool,
     pub(super) replication_delay: Millis,
+    /// How much later than usual its next server listens.
+    pub(super) start_delay: Millis,
     /// What its server had sent to its replicas when it ended.
     pub(super) last_stream: Option<Data>,
     /// When its server was a primary last, before it was told to follow.
@@ -308,6 +310,7 @@ impl Cluster {
             slow_disk: false,
             full_disk: false,
             replication_delay: 0,
+            start_delay: 0,
             last_stream: None,
             was_primary_until: None,
             said: Vec::new(),
@@ -580,6 +583,12 @@ impl Cluster {
         self.begin_server(name, server, start.follow.as_deref(), from_snapshot);
     }
 
+    /// Makes the next server of a machine refuse connections for this much longer after its start.
+    pub fn delay_start(&mut self, name: &str, delay: Millis) {
+        let host = self.host(name);
+        self.hosts[host].start_delay = delay;
+    }
+
     /// Starts a server with its settings.
     pub(super) fn begin_server(
         &mut self,
@@ -621,7 +630,8 @@ impl Cluster {
         server.process = Some(process);
         server.run_id = run_id;
         server.phase = phase;
-        server.up_from = self.now + self.timings.start;
+        server.up_from =
+            self.now + self.timings.start + std::mem::take(&mut self.hosts[host].start_delay);
         let load = self.load_time(server.data);
         server.loading_until = Some(server.up_from + load);
         server.version = self.hosts[host].version;

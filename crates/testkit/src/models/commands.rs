@@ -516,6 +516,7 @@ impl Cluster {
             }
             (SentinelCommand::Remove, Some(_)) => {
                 sentinel.group = None;
+                sentinel.logins.servers = None;
                 Ok(Reply::Done)
             }
             (SentinelCommand::Failover, Some(group)) if group.state != State::None => {

@@ -18,6 +18,7 @@ mod commands;
 mod data;
 mod failover;
 mod knowledge;
+mod logins;
 mod mail;
 mod network;
 mod observe;
@@ -36,4 +37,6 @@ mod waiting;
 pub use api::*;
 #[allow(unused_imports, reason = "each test target uses its own part")]
 pub use cluster::{Cluster, DiskContent, Stirred};
+pub use logins::Logins;
+pub use settings::Users;
 pub use truth::{Holding, Takeover};

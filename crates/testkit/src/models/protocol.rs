@@ -5,7 +5,8 @@
 //! panic with its name: nothing is silently accepted. Whoever waits for a message or for a late reply has to be woken
 //! when [`Cluster::stirred`] has risen.
 //!
-//! Passwords are not checked, connections are never used up, and no client but the charm's has one that could be listed.
+//! Passwords are checked at a login, rights are not. Connections are never used up,
+//! and no client but the charm's has one that could be listed.
 
 mod sentinel;
 mod server;
@@ -21,6 +22,7 @@ use valkey::simulation::{Closed, Reply};
 use super::api::{Failure, Millis};
 use super::cluster::{Cluster, Contact};
 use super::server::{Host, Queued};
+use super::settings::Users;
 use super::waiting::{Open, Wait};
 
 /// How long a command takes to another machine and back. On the same one it takes less than the models can tell.
@@ -38,9 +40,25 @@ enum Outcome {
     Waits,
 }
 
-/// Connects to a server or a Sentinel, and logs in. The reply's value is for [`is_open`].
+/// Connects to a server or a Sentinel, whatever users it has. The reply's value is for [`is_open`].
 pub fn connect(cluster: &mut Cluster, from: &str, to: &Endpoint) -> Reply {
     ask(cluster, from, to, &[b"AUTH"])
+}
+
+/// As [`connect`], with a login that the process checks.
+pub fn log_in(
+    cluster: &mut Cluster,
+    from: &str,
+    to: &Endpoint,
+    user: &str,
+    password: &str,
+) -> Reply {
+    ask(
+        cluster,
+        from,
+        to,
+        &[b"AUTH", user.as_bytes(), password.as_bytes()],
+    )
 }
 
 /// Returns whether the process that greeted a connection still runs, as far as the caller is told.
@@ -82,8 +100,12 @@ pub fn ask(cluster: &mut Cluster, from: &str, to: &Endpoint, words: &[&[u8]]) ->
         Contact::Silent => return cluster.leave(from, cluster.reached(from, addr), to, words),
     };
     if words[0] == b"AUTH" {
-        let process = cluster.process_at(host, to).unwrap_or_default();
-        return Reply::Value(way(Some(host), from), Value::Int(process));
+        let greeting = if is_sentinel {
+            cluster.sentinel_greeting(host, words)
+        } else {
+            cluster.server_greeting(host, words)
+        };
+        return Reply::Value(way(Some(host), from), greeting);
     }
     if is_sentinel {
         let outcome = cluster.ask_sentinel(host, words);
@@ -225,7 +247,27 @@ fn unknown(words: &[&[u8]]) -> ! {
     panic!("the models do not know the command {}", words.join(" "))
 }
 
+/// Returns the reply to `AUTH`: the number of the process, unless it refuses the login.
+fn greeting(process: Option<u32>, users: &Users, words: &[&[u8]]) -> Value {
+    match words {
+        [_, user, password] if !users.accepts(text_in(user), text_in(password)) => {
+            text::error("WRONGPASS invalid username-password pair or user is disabled.")
+        }
+        _ => Value::Int(process.unwrap_or_default().into()),
+    }
+}
+
 impl Cluster {
+    fn server_greeting(&self, host: Host, words: &[&[u8]]) -> Value {
+        let server = &self.hosts[host].server;
+        greeting(server.process, &server.users, words)
+    }
+
+    fn sentinel_greeting(&self, host: Host, words: &[&[u8]]) -> Value {
+        let sentinel = self.hosts[host].sentinel.as_deref();
+        sentinel.map_or(Value::Int(0), |it| greeting(it.process, &it.users, words))
+    }
+
     /// Returns the number of the process that an endpoint of a machine is served by.
     fn process_at(&self, host: Host, to: &Endpoint) -> Option<i64> {
         let machine = &self.hosts[host];
@@ -258,8 +300,7 @@ impl Cluster {
     pub(super) fn try_on_server(&mut self, host: Host, mut open: Open) {
         let words: Vec<&[u8]> = open.words.iter().map(Vec::as_slice).collect();
         let outcome = if words[0] == b"AUTH" {
-            let process = self.hosts[host].server.process.unwrap_or_default();
-            Outcome::Reply(Value::Int(process.into()))
+            Outcome::Reply(self.server_greeting(host, &words))
         } else {
             self.ask_server(host, &words, &mut open.wait)
         };
@@ -273,9 +314,7 @@ impl Cluster {
     pub(super) fn try_on_sentinel(&mut self, host: Host, open: &Open) {
         let words: Vec<&[u8]> = open.words.iter().map(Vec::as_slice).collect();
         let outcome = if words[0] == b"AUTH" {
-            let sentinel = self.hosts[host].sentinel.as_deref();
-            let process = sentinel.and_then(|sentinel| sentinel.process);
-            Outcome::Reply(Value::Int(process.unwrap_or_default().into()))
+            Outcome::Reply(self.sentinel_greeting(host, &words))
         } else {
             self.ask_sentinel(host, &words)
         };

@@ -435,6 +435,7 @@ impl Cluster {
                 let server = &self.hosts[primary].server;
                 if primary == host
                     || server.is_loading()
+                    || !self.admits(primary, host)
                     || !matches!(
                         &server.follow,
                         None | Some(Follow {

@@ -8,6 +8,7 @@ use valkey::Version;
 use super::announcements::{Kind, What};
 use super::api::{Millis, SentinelStart};
 use super::cluster::{Cluster, Contact};
+use super::logins::Logins;
 use super::mail::Letter;
 use super::server::{Addr, Host, VERSION};
 use super::settings::Users;
@@ -40,6 +41,8 @@ pub struct Sentinel {
     pub open: Vec<Open>,
     /// Its users.
     pub users: Users,
+    /// The passwords with which it logs in.
+    pub logins: Logins,
     /// Of which version it is.
     pub version: Version,
 }
@@ -152,6 +155,7 @@ pub struct SentinelFile {
     pub id: Id,
     pub current_epoch: u64,
     pub group: Option<FileGroup>,
+    pub logins: Logins,
 }
 
 /// What it keeps of the primary that it monitors.
@@ -344,6 +348,10 @@ impl Sentinel {
             inbox: Vec::new(),
             open: Vec::new(),
             users: Users::new(),
+            logins: Logins {
+                servers: None,
+                peers: None,
+            },
             version: VERSION,
         }
     }
@@ -372,6 +380,7 @@ impl Sentinel {
         SentinelFile {
             id: self.id,
             current_epoch: self.current_epoch,
+            logins: self.logins.clone(),
             group: self.group.as_ref().map(|group| {
                 let named = group.named();
                 FileGroup {
@@ -436,6 +445,7 @@ impl Cluster {
         };
         if let Some(file) = file {
             sentinel.id = file.id;
+            sentinel.logins = file.logins;
             sentinel.current_epoch = file.current_epoch;
             sentinel.group = file.group.map(|kept| kept.into_group(now));
         } else {

@@ -5,11 +5,14 @@ use std::fmt::Write as _;
 use valkey::limits::{MONITOR_NAME, SENTINEL_PORT, SERVER_PORT};
 
 use super::cluster::Cluster;
+use super::logins::Logins;
 use super::sentinel::{FileGroup, SentinelFile};
 use super::settings::Users;
 
 /// Settings that Sentinel writes itself, once it has started.
-const OWN: [&str; 8] = [
+const OWN: [&str; 10] = [
+    "auth-pass",
+    "sentinel-pass",
     "myid",
     "monitor",
     "down-after-milliseconds",
@@ -60,11 +63,16 @@ impl Cluster {
             id: self.random_id(),
             current_epoch: 0,
             group: None,
+            logins: Logins::default(),
         };
         let down_after = 30_000;
         for words in text.lines().filter_map(own) {
             match words[..] {
                 ["myid", id] => file.id = self.id_in(id),
+                ["sentinel-pass", password] => file.logins.peers = Some(password.to_owned()),
+                ["auth-pass", MONITOR_NAME, password] => {
+                    file.logins.servers = Some(password.to_owned());
+                }
                 ["current-epoch", epoch] => file.current_epoch = number(epoch),
                 ["monitor", MONITOR_NAME, primary, _, quorum] => {
                     file.group = Some(FileGroup {
@@ -115,12 +123,18 @@ impl Cluster {
             debug_assert!(written.is_ok());
         };
         add(format_args!("myid {}", self.id_text(file.id)));
+        if let Some(password) = &file.logins.peers {
+            add(format_args!("sentinel-pass {password}"));
+        }
         if let Some(group) = &file.group {
             let primary = &self.names[group.primary];
             add(format_args!(
                 "monitor {MONITOR_NAME} {primary} {SERVER_PORT} {}",
                 group.quorum
             ));
+            if let Some(password) = &file.logins.servers {
+                add(format_args!("auth-pass {MONITOR_NAME} {password}"));
+            }
             for (setting, value) in [
                 ("down-after-milliseconds", group.down_after),
                 ("config-epoch", group.config_epoch),

@@ -75,6 +75,8 @@ pub struct Server {
     pub pinged_at: Millis,
     /// Until when it writes its log again after a copy, and refuses to stop.
     pub log_busy_until: Millis,
+    /// Until when it rewrites a log that is complete, and whether that fails. Writes go on to the old files meanwhile.
+    pub rewrite: (Millis, bool),
     /// Replicas that went on where they were, and copies that it gave, since its start.
     pub gave: (u64, u64),
     /// How many heartbeats it has received, and the last one.
@@ -244,6 +246,7 @@ impl Server {
             queued_promotion: false,
             pinged_at: 0,
             log_busy_until: 0,
+            rewrite: (0, false),
             gave: (0, 0),
             heartbeat: (0, String::new()),
             wake: Millis::MAX,

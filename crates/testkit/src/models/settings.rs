@@ -1,4 +1,6 @@
-//! Settings and users of a process that change nothing in the models: what was set is what is told.
+//! Settings and users of a process: what was set is what is told. Only passwords have an effect in the models.
+
+use valkey::Password;
 
 /// Settings that the charm asks for or changes, with what Valkey 8.0.1 has by default.
 ///
@@ -104,6 +106,25 @@ impl Users {
         let before = self.0.len();
         self.0.retain(|(known, _)| known != name);
         self.0.len() < before
+    }
+
+    /// Returns the hashes of the passwords with which a user can log in.
+    pub fn hashes(&self, name: &str) -> Vec<&str> {
+        let rules = self.all().find(|(known, _)| *known == name);
+        let rules = rules.map_or("", |(_, rules)| rules);
+        if !rules.split(' ').any(|rule| rule == "on") {
+            return Vec::new();
+        }
+        rules
+            .split(' ')
+            .filter_map(|rule| rule.strip_prefix('#'))
+            .collect()
+    }
+
+    /// Returns whether a user can log in with a password.
+    pub fn accepts(&self, name: &str, password: &str) -> bool {
+        Password::new(password)
+            .is_ok_and(|it| self.hashes(name).contains(&it.sha256_hex().as_str()))
     }
 
     /// Returns names and rules.

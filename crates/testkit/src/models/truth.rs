@@ -44,7 +44,7 @@ impl Cluster {
         Holding {
             machine: host,
             promotable: is_replica && server.priority > 0,
-            answers: server.works() && self.net.open(from, host),
+            answers: server.works() && self.now >= server.up_from && self.net.open(from, host),
             data,
         }
     }

@@ -159,8 +159,10 @@ impl Cluster {
                 pairs.count("announce-port", SENTINEL_PORT.into());
                 pairs.reply()
             }
-            // Logins are not part of the models.
-            [b"SENTINEL", b"CONFIG", b"SET", b"sentinel-pass", _] => Value::Okay,
+            [b"SENTINEL", b"CONFIG", b"SET", b"sentinel-pass", password] => {
+                self.change_logins(host, |it| it.peers = Some(text_in(password).to_owned()));
+                Value::Okay
+            }
             [b"SENTINEL", b"CKQUORUM", NAME] => self.check_quorum(host),
             [b"SHUTDOWN"] => {
                 self.disturb(|all| all.end_sentinel(host));
@@ -212,7 +214,11 @@ impl Cluster {
                     assert_eq!(number::<usize>(value), self.timings.parallel_syncs);
                     continue;
                 }
-                b"auth-user" | b"auth-pass" => continue,
+                b"auth-user" => continue,
+                b"auth-pass" => {
+                    self.change_logins(host, |it| it.servers = Some(text_in(value).to_owned()));
+                    continue;
+                }
                 name => unknown(&[b"SENTINEL SET", name]),
             };
             if let Err(failure) = self.do_sentinel(host, &command) {

@@ -78,9 +78,23 @@ impl Cluster {
                 let _ = self.order(host, &ServerCommand::Save);
                 Value::SimpleString("Background saving started".to_owned())
             }
+            [b"BGREWRITEAOF"] => self.rewrite_log(host),
             _ => unknown(words),
         };
         Outcome::Reply(value)
+    }
+
+    fn rewrite_log(&mut self, host: Host) -> Value {
+        let (server, fails) = (&self.hosts[host].server, self.hosts[host].full_disk);
+        if server.log_busy_until.max(server.rewrite.0) > self.now {
+            return error("ERR Background append only file rewriting already in progress");
+        }
+        let takes = super::super::replication::LOG_REWRITE + self.load_time(server.data);
+        self.hosts[host].server.rewrite = (self.now + takes, fails);
+        if !fails {
+            self.replace_files(host);
+        }
+        Value::SimpleString("Background append only file rewriting started".to_owned())
     }
 
     /// Runs one of the models' own commands whose reply is `OK`.
@@ -322,8 +336,12 @@ impl Cluster {
         if server.fsync_until > self.now {
             text.add("aof_pending_bio_fsync:1\r\n");
         }
-        if server.log_busy_until > self.now {
+        if server.log_busy_until.max(server.rewrite.0) > self.now {
             text.add("aof_rewrite_in_progress:1\r\n");
+        } else if server.rewrite.1 {
+            text.add("aof_last_bgrewrite_status:err\r\n");
+        } else if server.rewrite.0 > 0 {
+            text.add("aof_last_bgrewrite_status:ok\r\n");
         }
     }
 
