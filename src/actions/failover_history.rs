@@ -66,7 +66,8 @@ pub fn answer(entries: Vec<Entry>) -> anyhow::Result<Answer> {
                 .map_or_else(String::new, |pause| format!("{pause} ms")),
             match (entry.lost_bytes, entry.lost_writes) {
                 (Some(lost), Some(writes)) if lost > 0 => {
-                    format!("{}, about {writes} writes", bytes(lost))
+                    // The bytes include messages, so the number is too high if little was lost.
+                    format!("{}, up to about {writes} writes", bytes(lost))
                 }
                 (Some(lost), _) => bytes(lost),
                 (None, _) if bootstrap => String::new(),

@@ -139,7 +139,7 @@ fn preserved_data(preserved: &[PreservedSet]) -> String {
             {
                 Some((_, Some(0))) => "no known lost writes".to_owned(),
                 Some((Some(writes), _)) => {
-                    format!("about {writes} writes exist only here")
+                    format!("up to about {writes} writes exist only here")
                 }
                 Some((None, Some(lost))) => {
                     format!("{} of writes exist only here", planner::bytes(lost))

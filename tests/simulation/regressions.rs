@@ -848,3 +848,16 @@ fn a_user_ends_on_a_unit_that_has_missed_its_relation() {
          65000 remove-relation 1",
     );
 }
+
+/// The only member had lost its disk and ran as an empty replica. Its Sentinel waited for a primary, and the order that
+/// made it one was never applied.
+#[test]
+fn an_order_is_applied_by_a_unit_that_has_no_sentinel() {
+    holds(
+        "seed=2352 units=2 juju=4.0 mib=0
+         60180 detach-storage 0 37123
+         60337 lose-disk 1 3884
+         60337 silent-starts 1 1 2096
+         60701 full-disk 0 6397",
+    );
+}

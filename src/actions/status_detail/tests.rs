@@ -118,7 +118,7 @@ fn preserved_data_sets_are_shown_with_the_writes_that_exist_only_there() {
         (stale_primary(Some(0), Some(0)), "no known lost writes"),
         (
             stale_primary(Some(90), Some(3)),
-            "about 3 writes exist only here",
+            "up to about 3 writes exist only here",
         ),
         (
             stale_primary(Some(90), None),

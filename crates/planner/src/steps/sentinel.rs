@@ -135,7 +135,10 @@ fn restart(seen: &Observation, why: &str) -> Plan {
 /// Plans to start the Sentinel of a member whose server answers, or to give it back its state.
 pub(super) fn keep(seen: &Observation) -> Option<Plan> {
     if seen.local.sentinel == Process::Stopped {
-        return Some(start(seen));
+        // Without its file it waits for a primary, which this unit has to become first.
+        let order_comes_first =
+            !seen.local.has_sentinel_file && seen.primary().is_none() && is_ordered(seen);
+        return (!order_comes_first).then(|| start(seen));
     }
     if seen.failing_over() {
         return None;
