@@ -51,7 +51,17 @@ async fn servers_accept_the_configuration_and_report_their_state() {
     changed.options.persistence = Persistence::Rdb;
     changed.options.backlog_bytes = Some(1 << 30);
     let differing = changed.differing(&current);
-    assert_eq!(differing.len(), 5, "{differing:?}");
+    assert_eq!(
+        differing.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
+        [
+            "appendonly",
+            "save",
+            "stop-writes-on-bgsave-error",
+            "maxclients",
+            "repl-backlog-size",
+            "client-output-buffer-limit"
+        ]
+    );
     let texts: Vec<(&str, &str)> = differing.iter().map(|(n, v)| (*n, v.as_str())).collect();
     replica.config_set(&texts).await.unwrap();
     assert_eq!(
