@@ -187,8 +187,7 @@ pub(super) async fn run(worker: &Worker, occasion: Occasion) -> anyhow::Result<T
         match transfer.pass_on(worker, &server).await {
             Err(error) if transfer.was_stalled && tries < BACKUP_SNAPSHOT_TRIES => {
                 warn!(%id, error = format!("{error:#}"), "The store was away for too long; taking another snapshot");
-                let upload = transfer.upload.id.clone();
-                drop(transfer);
+                let upload = transfer.upload.abandon().await;
                 store.abort(&id.to_string(), &upload).await?;
                 (server, info) = source(worker, occasion).await?;
                 tries += 1;

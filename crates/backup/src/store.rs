@@ -538,6 +538,15 @@ impl Upload {
         Ok(())
     }
 
+        /// Gives the upload up, and returns its id for [`Store::abort`].
+    ///
+    /// This waits for the part that is on its way, because a store may keep one that arrives during the abort.
+    pub async fn abandon(mut self) -> String {
+        // Whether the part arrives does not matter.
+        drop(self.sent().await);
+        self.id
+    }
+
     async fn send(&mut self) -> Result<(), StoreError> {
         self.sent().await?;
         let (service, path, id) = (
