@@ -349,6 +349,10 @@ pub enum Handle {
         /// Kills the pods without SIGTERM and a grace period.
         now: bool,
     },
+    /// Ends the pod of a unit with SIGTERM and a grace period. A reboot brings it back.
+    EndPod(String),
+    /// Describes the pods. Answer: [`Response::Value`].
+    Pods,
     /// Kills a container of a unit's pod. It is started again.
     ContainerRestart {
         /// Unit by name.

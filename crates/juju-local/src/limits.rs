@@ -104,6 +104,9 @@ pub const PEBBLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most bytes of one answer of Pebble.
 pub const PEBBLE_ANSWER_MAX: u64 = 16 * 1024 * 1024;
 
+/// How long the agent of a new pod counts as ready without having run: Juju's check has to fail three times, every 10 s.
+pub const AGENT_UNCHECKED: Duration = Duration::from_secs(30);
+
 /// Longest until a pod of a rolling refresh is ready before the refresh stops there.
 pub const POD_READY_TIMEOUT: Duration = Duration::from_secs(600);
 

@@ -506,6 +506,8 @@ pub fn handle(model: &Model, given: arguments::Handle) -> Done {
         Given::Setting { settings } if settings.is_empty() => api::Handle::Settings,
         Given::Setting { settings } => api::Handle::Setting(settings.into_iter().collect()),
         Given::Evict { units, now } => api::Handle::Evict { units, now },
+        Given::EndPod { unit } => api::Handle::EndPod(unit),
+        Given::Pods => api::Handle::Pods,
         Given::ContainerRestart { unit, container } => {
             api::Handle::ContainerRestart { unit, container }
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
@@ -74,6 +74,10 @@ fn live(engine: &Arc<Engine>, name: &str) {
                     drop(engine.wait(engine.lock(), Duration::from_secs(1)));
                 }
             }
+            continue;
+        }
+        if state.delayed.get(name).is_some_and(|it| Instant::now() < *it) {
+            drop(engine.wait(state, TICK));
             continue;
         }
         match state.decide(name) {

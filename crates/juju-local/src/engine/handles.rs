@@ -83,7 +83,15 @@ pub fn handle(engine: &Arc<Engine>, handle: Handle) -> Result<Response, String> 
         }
         Handle::Evict { units, now } => {
             has_pods(engine)?;
-            pods::evict(engine, &units, !now)?;
+            pods::evict(engine, &units, !now, true)?;
+        }
+        Handle::EndPod(unit) => {
+            has_pods(engine)?;
+            pods::evict(engine, &[unit], true, false)?;
+        }
+        Handle::Pods => {
+            has_pods(engine)?;
+            return Ok(Response::Value(pods::describe(engine)));
         }
         Handle::ContainerRestart { unit, container } => {
             has_pods(engine)?;

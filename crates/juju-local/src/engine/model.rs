@@ -197,6 +197,16 @@ pub struct Settings {
     pub service_account: Option<PathBuf>,
     /// Whether the resolver leaves queries for pods unanswered.
     pub names_silent: bool,
+    /// How long the resolver takes for each answer.
+    pub names_delay_seconds: f64,
+    /// How long after the creation of its pod an agent runs the first hook.
+    pub start_delay_seconds: f64,
+    /// How long after SIGTERM an agent runs the next hook.
+    pub stop_delay_seconds: f64,
+    /// Directory with the layers that Pebble finds in the image of each workload container.
+    pub pebble_layers: Option<PathBuf>,
+    /// Whether a refresh replaces the pods. Otherwise somebody else has to.
+    pub rolling_update: bool,
 }
 
 /// What the units of a model run on.
@@ -231,6 +241,11 @@ impl Default for Settings {
             api_server: None,
             service_account: None,
             names_silent: false,
+            names_delay_seconds: 0.0,
+            start_delay_seconds: 0.0,
+            stop_delay_seconds: 0.0,
+            pebble_layers: None,
+            rolling_update: true,
         }
     }
 }

@@ -262,7 +262,7 @@ pub fn next(local: &Local, remote: &Remote) -> Next {
         return storage;
     }
     if let Some(flight) = &local.flight
-        && !remote.leaving
+        && !(remote.leaving && flight.step == Step::Pending)
     {
         let hook = flight.hook.clone();
         match flight.step {

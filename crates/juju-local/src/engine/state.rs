@@ -63,6 +63,10 @@ pub struct State {
     pub boots: BTreeMap<(String, String), String>,
     /// Units whose pods are being replaced.
     pub leaving: BTreeSet<String>,
+    /// Until when the agent of a pod that starts or ends runs nothing, by unit.
+    pub delayed: BTreeMap<String, Instant>,
+    /// Until when Pebble's checks of a new pod's agent count as up, by unit.
+    pub unchecked: BTreeMap<String, Instant>,
     /// Units whose containers are monitored.
     pub watched: BTreeSet<String>,
     /// Removed units whose machine is still being cleaned up.
@@ -112,6 +116,8 @@ impl Engine {
             workload: BTreeMap::new(),
             boots: BTreeMap::new(),
             leaving: BTreeSet::new(),
+            delayed: BTreeMap::new(),
+            unchecked: BTreeMap::new(),
             watched: BTreeSet::new(),
             clearing: BTreeSet::new(),
             secret_files: BTreeSet::new(),

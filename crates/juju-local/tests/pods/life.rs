@@ -88,11 +88,54 @@ fn a_pod_that_does_not_end_in_time_is_ended() {
     pods.on("all", "stop", "");
     pods.until_again("app/0", before, "end start");
     pods.settle();
-    assert!(
-        pods.trace("app/0")
-            .split_off(before)
-            .contains(&"stop".to_owned())
+    assert_eq!(
+        pods.trace("app/0")[before..][..3],
+        ["stop", "stop", "end stop"]
     );
+}
+
+fn is_ready(pods: &Pods) -> bool {
+    let described: serde_json::Value = serde_json::from_str(&pods.ok(&["handle", "pods"])).unwrap();
+    described["app/0"]["ready"].as_bool().unwrap()
+}
+
+#[test]
+fn a_new_pod_is_ready_before_its_charm_has_run() {
+    let pods = Pods::deployed("3.6", 1);
+    pods.ok(&["handle", "setting", "start-delay-seconds=3600"]);
+    pods.ok(&["handle", "end-pod", "app/0"]);
+    assert!(!is_ready(&pods));
+    let before = pods.trace("app/0");
+    pods.ok(&["handle", "reboot", "app/0"]);
+    pods.until("the pod is ready", || is_ready(&pods));
+    assert_eq!(pods.trace("app/0"), before);
+}
+
+#[test]
+fn a_pod_is_not_ready_from_a_reconnect_of_its_agent_until_start_has_run() {
+    let pods = Pods::deployed("3.6", 1);
+    pods.ok(&["handle", "setting", "retry-seconds=0.2", "retry-max-seconds=0.2"]);
+    pods.on("all", "start", "false");
+    let before = pods.trace("app/0").len();
+    pods.ok(&["handle", "agent-restart", "app/0"]);
+    pods.until_again("app/0", before, "start");
+    assert!(!is_ready(&pods));
+    pods.on("all", "start", "");
+    pods.until("the pod is ready", || is_ready(&pods));
+}
+
+#[test]
+fn the_end_of_a_pod_interrupts_a_hook_and_stop_follows() {
+    let pods = Pods::deployed("3.6", 1);
+    let once = "[ -e $SHELL_CHARM/slept ] || { touch $SHELL_CHARM/slept; sleep 600; }";
+    pods.on("all", "start", once);
+    let before = pods.trace("app/0").len();
+    pods.ok(&["handle", "agent-restart", "app/0"]);
+    pods.until("the hook sleeps", || pods.notes().join("slept").exists());
+    pods.ok(&["handle", "end-pod", "app/0"]);
+    let mut events = pods.trace("app/0").split_off(before);
+    events.retain(|event| !event.contains("pebble-ready") && !event.contains("leader"));
+    assert_eq!(events, ["start", "start", "end start", "stop", "end stop"]);
 }
 
 #[test]

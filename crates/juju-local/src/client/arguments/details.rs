@@ -494,6 +494,13 @@ pub enum Handle {
         #[arg(long)]
         now: bool,
     },
+    /// End a pod as an eviction does, and leave it to `handle reboot` to bring it back (Kubernetes only)
+    EndPod {
+        /// Unit
+        unit: String,
+    },
+    /// Print the address of each pod, and whether it is ready (Kubernetes only)
+    Pods,
     /// Kill a container of a unit's pod, which is then restarted (Kubernetes only)
     ContainerRestart {
         /// Unit

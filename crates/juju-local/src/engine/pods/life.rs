@@ -1,6 +1,6 @@
 //! Creates, evicts and replaces pods.
 
-use std::collections::BTreeMap;
+
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use rustix::process::Signal;
 
-use crate::limits::{POD_POLL, POD_READY_TIMEOUT};
+use crate::limits::{AGENT_UNCHECKED, POD_POLL, POD_READY_TIMEOUT};
 
 use super::super::model::{Life, Machine, Model};
 use super::super::network::next_free;
 use super::super::resolver::{Flight, Hook, Kind, Step};
 use super::super::state::{Engine, State};
 use super::super::{agent, hooks, processes, tasks};
-use super::{Pod, cluster_up, pebble, watch};
+use super::{Pod, cluster_up, readiness, watch};
 
 /// Returns a unit's pod.
 fn pod_of(engine: &Engine, name: &str) -> Result<Pod> {
@@ -77,6 +77,10 @@ fn make(engine: &Arc<Engine>, name: &str) -> Result<Ipv4Addr> {
     pod.make(&engine.program, address)?;
     let mut state = engine.lock();
     state.set_address(name, address);
+    let first_hook = deadline(state.model.settings.start_delay_seconds);
+    state.delayed.insert(name.to_owned(), first_hook);
+    let checked = first_hook.max(Instant::now() + AGENT_UNCHECKED);
+    state.unchecked.insert(name.to_owned(), checked);
     engine.save(&state);
     Ok(address)
 }
@@ -119,10 +123,11 @@ pub fn renew(engine: &Arc<Engine>, name: &str) -> Result<Ipv4Addr> {
 fn forget(state: &mut State, name: &str) {
     state.caches.remove(name);
     state.workload.remove(name);
+    state.unchecked.remove(name);
     state.boots.retain(|(unit, _), _| unit != name);
 }
 
-/// Ends pods and recreates them, all at the same time.
+/// Ends pods, all at the same time, and recreates them if `returns` is set.
 ///
 /// With `grace` like a cluster: all containers get SIGTERM while the charm runs `stop`, and the
 /// pod ends when all are done or the grace period is over. Otherwise they are killed at once.
@@ -130,7 +135,7 @@ fn forget(state: &mut State, name: &str) {
 /// # Errors
 ///
 /// If a unit does not exist, or a pod cannot be ended or created. The message names all of them.
-pub fn evict(engine: &Arc<Engine>, names: &[String], grace: bool) -> Result<(), String> {
+pub fn evict(engine: &Arc<Engine>, names: &[String], grace: bool, returns: bool) -> Result<(), String> {
     for name in names {
         pod_of(engine, name).map_err(|error| format!("{error:#}"))?;
     }
@@ -138,7 +143,13 @@ pub fn evict(engine: &Arc<Engine>, names: &[String], grace: bool) -> Result<(), 
         .iter()
         .map(|name| {
             let (engine, name) = (Arc::clone(engine), name.clone());
-            std::thread::spawn(move || evict_one(&engine, &name, grace))
+            std::thread::spawn(move || {
+                end(&engine, &name, grace)?;
+                if returns {
+                    renew(&engine, &name)?;
+                }
+                anyhow::Ok(())
+            })
         })
         .collect();
     let failed: Vec<String> = threads
@@ -157,13 +168,16 @@ pub fn evict(engine: &Arc<Engine>, names: &[String], grace: bool) -> Result<(), 
     }
 }
 
-fn evict_one(engine: &Arc<Engine>, name: &str, grace: bool) -> Result<()> {
+fn end(engine: &Arc<Engine>, name: &str, grace: bool) -> Result<()> {
     let pod = pod_of(engine, name)?;
     if grace {
         let until = {
             let mut state = engine.lock();
             let grace = state.model.settings.grace_seconds;
             state.leaving.insert(name.to_owned());
+            let next_hook = deadline(state.model.settings.stop_delay_seconds);
+            state.delayed.insert(name.to_owned(), next_hook);
+            interrupt_hook(&state, name);
             engine.wake();
             deadline(grace)
         };
@@ -181,8 +195,17 @@ fn evict_one(engine: &Arc<Engine>, name: &str, grace: bool) -> Result<()> {
         }
         engine.save(&state);
     }
-    pod.end()?;
-    renew(engine, name).map(drop)
+    pod.end()
+}
+
+/// Ends the hook that a unit runs, as the SIGTERM for its agent does. The agent runs it again.
+fn interrupt_hook(state: &State, name: &str) {
+    let flight = state.model.units.get(name).and_then(|it| it.local.flight.as_ref());
+    if let Some((pid, since)) = flight.and_then(|flight| flight.process)
+        && processes::started(pid) == Some(since)
+    {
+        processes::signal_group(pid, Signal::TERM);
+    }
 }
 
 /// Returns the moment some seconds from now.
@@ -215,7 +238,8 @@ fn wait_for_stop(engine: &Engine, name: &str, until: Instant) {
             return;
         };
         let runs = unit.agent.current == "executing";
-        let stopped = unit.local.stopped || !unit.local.started || unit.local.flight.is_some();
+        let failed = unit.local.flight.as_ref().is_some_and(|it| it.step == Step::Pending);
+        let stopped = unit.local.stopped || !unit.local.started || failed;
         if !runs && stopped && unit.life == Life::Alive {
             return;
         }
@@ -298,7 +322,7 @@ pub fn roll(engine: &Arc<Engine>, application: &str) {
     let (engine, application) = (Arc::clone(engine), application.to_owned());
     std::thread::spawn(move || {
         while let Some(name) = next_old(&engine, &application) {
-            let told = evict(&engine, std::slice::from_ref(&name), true)
+            let told = evict(&engine, std::slice::from_ref(&name), true, true)
                 .and_then(|()| ready(&engine, &name).map_err(|error| format!("{error:#}")));
             if let Err(text) = told {
                 engine.log.write(&name, "ERROR", "juju.provisioner", &text);
@@ -311,7 +335,7 @@ pub fn roll(engine: &Arc<Engine>, application: &str) {
 /// Returns the unit of highest number whose pod has another revision of the charm.
 fn next_old(engine: &Engine, application: &str) -> Option<String> {
     let state = engine.lock();
-    if state.ending {
+    if state.ending || !state.model.settings.rolling_update {
         return None;
     }
     let revision = state.model.applications.get(application)?.revision;
@@ -328,30 +352,22 @@ fn next_old(engine: &Engine, application: &str) -> Option<String> {
     old.map(|unit| unit.name.clone())
 }
 
-/// Waits until a pod is ready: its agent runs, and no check of a container fails.
+/// Waits until a pod is ready.
 fn ready(engine: &Engine, name: &str) -> Result<()> {
     let until = Instant::now() + POD_READY_TIMEOUT;
-    let mut unready = BTreeMap::new();
-    while Instant::now() < until {
+    loop {
         {
             let state = engine.lock();
             if state.ending || !state.model.units.contains_key(name) {
                 return Ok(());
             }
         }
-        let pod = pod_of(engine, name)?;
-        unready = pod
-            .workloads()
-            .filter_map(|one| match pebble::healthy(&pod.socket(one)) {
-                Ok(true) => None,
-                Ok(false) => Some((one.clone(), "its checks fail".to_owned())),
-                Err(error) => Some((one.clone(), format!("{error:#}"))),
-            })
-            .collect();
-        if unready.is_empty() {
+        let Some(why) = readiness::why_unready(engine, name) else {
             return Ok(());
+        };
+        if Instant::now() >= until {
+            bail!("cannot go on with the refresh: the pod of {name} does not get ready: {why}");
         }
         std::thread::sleep(POD_POLL);
     }
-    bail!("cannot go on with the refresh: the pod of {name} does not get ready ({unready:?})")
 }

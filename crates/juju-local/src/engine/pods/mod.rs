@@ -9,6 +9,7 @@
 //! | `names` | the resolver for the names of pods |
 //! | `pebble` | the agent's requests to Pebble |
 //! | `watch` | restarts containers and queues their Pebble hooks |
+//! | `readiness` | whether a pod is ready |
 //! | `life` | creation, eviction and rolling replacement of pods |
 //!
 //! Pods are created with the system's own programs (`unshare`, `nsenter`,
@@ -20,6 +21,7 @@ mod names;
 mod network;
 mod pebble;
 mod pod;
+mod readiness;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -40,6 +42,7 @@ pub use life::{
     come_up, evict, renew, restart_agent, restart_container, roll, roll_all, terminate,
 };
 pub use pod::Pod;
+pub use readiness::describe;
 
 /// The cluster's domain.
 const DOMAIN: &str = "cluster.local";
@@ -121,7 +124,7 @@ pub fn check(model: &Model, settings: &mut Settings) -> Result<()> {
     };
     check_program(&pebble)?;
     settings.pebble = Some(pebble);
-    let shown = settings.host_paths.iter().chain(&settings.service_account);
+    let shown = settings.host_paths.iter().chain(&settings.service_account).chain(&settings.pebble_layers);
     for path in shown {
         ensure!(
             path.is_absolute() && path.is_dir(),

@@ -5,6 +5,7 @@
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use simple_dns::rdata::{A, RData};
@@ -35,7 +36,7 @@ pub fn answer(engine: &Arc<Engine>, bridge: Bridge) -> Result<()> {
             let Ok((size, from)) = socket.recv_from(&mut question) else {
                 continue;
             };
-            let reply = {
+            let (reply, delay) = {
                 let state = engine.lock();
                 if state.ending {
                     return;
@@ -43,10 +44,18 @@ pub fn answer(engine: &Arc<Engine>, bridge: Bridge) -> Result<()> {
                 if state.model.settings.names_silent {
                     continue;
                 }
-                reply(&state.model, question.get(..size).unwrap_or_default())
+                let delay = state.model.settings.names_delay_seconds.clamp(0.0, 60.0);
+                (reply(&state.model, question.get(..size).unwrap_or_default()), Duration::try_from_secs_f64(delay).unwrap_or_default())
             };
-            if let Some(reply) = reply {
+            let Some(reply) = reply else { continue };
+            if delay.is_zero() {
                 let _ = socket.send_to(&reply, from);
+            } else if let Ok(socket) = socket.try_clone() {
+                // Other queries do not wait behind this one.
+                std::thread::spawn(move || {
+                    std::thread::sleep(delay);
+                    socket.send_to(&reply, from)
+                });
             }
         }
     });

@@ -49,6 +49,7 @@ pub struct Pod {
     containers: BTreeMap<String, Container>,
     host_paths: Vec<PathBuf>,
     service_account: Option<PathBuf>,
+    layers: Option<PathBuf>,
     environment: BTreeMap<String, String>,
 }
 
@@ -140,6 +141,7 @@ impl Pod {
             containers,
             host_paths: model.settings.host_paths.clone(),
             service_account: model.settings.service_account.clone(),
+ layers: model.settings.pebble_layers.clone(),
             environment: super::service_environment(model),
         })
     }

@@ -62,6 +62,10 @@ impl Pod {
             self.charm_view(&mut view);
         } else {
             view.hidden.push(self.state.clone());
+            if let Some(layers) = &self.layers {
+                let to = PathBuf::from("/var/lib/pebble/default/layers");
+                view.shown.push((layers.clone(), to, true));
+            }
             view.shown
                 .push((shared, PathBuf::from("/charm/container"), false));
             for (name, value) in [
