@@ -17,6 +17,8 @@ pub fn left_open(seen: &Observation, plan: &Plan, own: Vec<String>) -> Option<St
         other => other.reason().map(ToString::to_string),
     });
     open.extend(invariants::violations(seen));
+    // Juju announces no change if a value is back to what it was before this unit was last told.
+    open.extend(seen.malformed.iter().cloned());
     (!open.is_empty()).then(|| open.join("\n"))
 }
 
@@ -130,6 +132,15 @@ impl Pacing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_that_cannot_be_read_is_looked_at_again() {
+        let mut seen = planner::fixture::seen("me=0 0:P 1:R 2:R");
+        assert_eq!(left_open(&seen, &Plan::Done, Vec::new()), None);
+        seen.malformed.push("`state` of valkey/1".to_owned());
+        let open = left_open(&seen, &Plan::Done, Vec::new());
+        assert_eq!(open.as_deref(), Some("`state` of valkey/1"));
+    }
 
     #[test]
     fn a_failure_is_told_until_a_later_plan_works_and_not_at_all_where_that_waits() {
