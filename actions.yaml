@@ -56,8 +56,41 @@ pre-check:
 pre-refresh-check:
   description: |
     Reports whether a refresh is safe now and, if not, why. Also lists the order in which units would
-    restart, if they have to. Changes nothing. The action fails if a refresh is not safe.
+    restart, if they have to, and the command that goes back. Changes nothing. The action fails if a
+    refresh is not safe.
   params:
+    format: *format
+  additionalProperties: false
+
+resume-refresh:
+  description: |
+    Goes on with a refresh that option `pause-after-unit-refresh` has paused. On machines, run it on the
+    unit that the status names.
+  params:
+    check-health-of-refreshed-units:
+      type: boolean
+      default: true
+      description: With false, the next unit goes even if others are missing. That can stop writes.
+    format: *format
+  additionalProperties: false
+
+force-refresh-start:
+  description: |
+    Lets the next unit of a refresh go although other units are missing, which can stop writes. On machines,
+    run it on that unit.
+  params:
+    run-pre-refresh-checks:
+      type: boolean
+      default: true
+      description: Set it to false to go on. With true, the action only says what the refresh waits for.
+    check-compatibility:
+      type: boolean
+      default: true
+      description: Has to stay true, because an older Valkey cannot read the data of a newer one.
+    check-workload-container:
+      type: boolean
+      default: true
+      description: Has no effect, because this charm accepts any image. Other charms have this parameter.
     format: *format
   additionalProperties: false
 

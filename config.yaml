@@ -171,3 +171,10 @@ options:
       How many seconds of writes the loss of all units may cost, 5 to 3600. With a store and
       `persistence=aof`, the primary's log is copied to the store often enough for that, which also allows
       restores to a point in time. The store receives every write. 0 switches this off.
+  pause-after-unit-refresh:
+    type: string
+    default: none
+    description: |
+      Where a refresh waits for action `resume-refresh`: after the `first` unit, after `all` units, or
+      `none`. On machines this concerns restarts into another Valkey. On Kubernetes it concerns every
+      replacement of the pods, and needs `juju trust`.

@@ -19,10 +19,14 @@ use kubernetes::Access;
 use planner::{
     UnitName, lock,
     observation::{Storage, Unit, Users},
+    pause::Pause,
     peer_data::{AppData, Databag, LockRequest, UnitData},
 };
 use valkey::{
-    Credentials, UsersSecret, configuration::Options, flaws::Warning, membership::Unproven,
+    Credentials, UsersSecret,
+    configuration::{Options, option_text},
+    flaws::Warning,
+    membership::Unproven,
 };
 use workload::{Kind, Workload, machine};
 
@@ -53,6 +57,8 @@ pub struct Context {
     pub options: Options,
     /// Why the options are invalid, if they are. Running processes then keep their settings.
     pub option_problem: Option<String>,
+    /// Option `pause-after-unit-refresh`.
+    pub pause: Pause,
     /// Passwords of the internal users, once the leader has created them.
     pub credentials: Option<Credentials>,
     /// The local processes and files, once storage is attached.
@@ -298,7 +304,11 @@ impl Context {
             let invalid = shown(&invalid.join(", "));
             format!("cannot use all of option `certificate-extra-sans`: {invalid}: expected names and addresses")
         });
+        let pause = option_text(&juju.config, "pause-after-unit-refresh");
+        let invalid_pause = pause.as_ref().err().map(ToString::to_string);
         Self {
+            // Whoever has mistyped the option wants a pause.
+            pause: pause.map_or(Pause::All, Option::unwrap_or_default),
             env,
             tools,
             juju,
@@ -310,7 +320,7 @@ impl Context {
             unproven: Unproven::default(),
             missing: None,
             warning: None,
-            rejected_options: Vec::from_iter(rejected_options),
+            rejected_options: rejected_options.into_iter().chain(invalid_pause).collect(),
             extra_hosts,
             services_note: None,
             monitoring_note: None,

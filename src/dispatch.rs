@@ -95,7 +95,15 @@ async fn react(env: Environment, tools: HookTools, event: &Event) -> anyhow::Res
         Event::StorageDetaching(storage) if storage.name == STORAGE => {
             removal::leave(&mut ctx).await
         }
-        Event::Stop => removal::stop(&mut ctx).await,
+        Event::Stop => {
+            let stopped = removal::stop(&mut ctx).await;
+            forward_service_logs(&ctx, event).await;
+            stopped
+        }
+        // It would start the server that has just saved its data. The next pod reconciles.
+        _ if matches!(&ctx.workload, Some(Workload::Pebble(pebble)) if pebble.is_ending()) => {
+            Ok(())
+        }
         _ => {
             prepare(&mut ctx, event).await?;
             reconcile::run(&mut ctx, Intent::Reconcile).await.map(drop)
@@ -178,18 +186,19 @@ async fn remove_revision(tools: &HookTools, secret: &SecretContext) -> anyhow::R
 
 /// Copies into Juju's log what the unit's services logged while no hook ran.
 ///
-/// Only in events that do not come in crowds: after a reboot, from the watcher, and every few minutes.
+/// The journal is only asked in events that do not come in crowds: after a reboot, from the watcher, and every few
+/// minutes.
 async fn forward_service_logs(ctx: &Context, event: &Event) {
-    let Some(Workload::Systemd(systemd)) = &ctx.workload else {
-        return;
-    };
-    if !matches!(
+    let is_rare = matches!(
         event,
         Event::Start | Event::ConfigChanged | Event::UpdateStatus | Event::Custom(_)
-    ) {
-        return;
-    }
-    match systemd.new_service_logs().await {
+    );
+    let said = match &ctx.workload {
+        Some(Workload::Systemd(systemd)) if is_rare => systemd.new_service_logs().await,
+        Some(Workload::Pebble(pebble)) => pebble.new_service_logs(),
+        _ => return,
+    };
+    match said {
         Ok(said) => {
             for Said { at, warning, text } in said {
                 if warning {

@@ -29,6 +29,7 @@ mod removal;
 pub mod schedule;
 pub mod settings;
 pub mod stale_primary;
+mod standing;
 pub mod status;
 pub mod watcher;
 

@@ -374,6 +374,22 @@ pub const WATCH_RESTART_MAX: Duration = Duration::from_secs(30);
 /// It reacts immediately to what Sentinel announces. This interval covers manual changes and lost connections.
 pub const SERVICES_PERIOD: Duration = Duration::from_secs(20);
 
+/// How often the watcher looks at a rolling update that waits for a unit, or at a budget that waits for a pod.
+pub const ROLLOUT_PERIOD: Duration = Duration::from_secs(2);
+
+/// How long a rolling update waits for the primary to switch over. Afterwards the end of its pod makes it do so.
+pub const ROLLOUT_SWITCHOVER_PATIENCE: Duration = Duration::from_secs(60);
+
+/// How often the watcher looks whether its pod is ending. Its own container may end moments later.
+pub const POD_END_POLL: Duration = Duration::from_millis(100);
+
+/// How often the watcher asks Pebble about a service of which it has other news. Pebble logs each request.
+pub const PEBBLE_QUIET: Duration = Duration::from_secs(30);
+
+/// Time for a DNS answer from which the status says so. Sentinel stops working after a stall of two seconds, and it
+/// asks for several names in a row.
+pub const DNS_SLOW: Duration = Duration::from_secs(1);
+
 // --- Shared between crates ----------------------------------------------------------------------
 
 // Crates that must not depend on each other define these numbers separately. The compiler checks that they are equal.

@@ -31,6 +31,8 @@ const LEVEL_DEFAULT: &str = "info";
 pub enum Output {
     /// To stderr, level first.
     Stderr,
+    /// To stderr, which is a service's log file: time first.
+    File,
     /// To Juju's log, forwarded by [`forward`].
     Juju,
 }
@@ -53,18 +55,22 @@ pub fn init(level: Option<&str>, output: Output) {
         .with_env_filter(filter)
         .with_ansi(false)
         .with_target(false)
-        .without_time()
         .compact();
     // This only fails if a subscriber exists already.
     let _ = match output {
-        Output::Stderr => lines.with_writer(io::stderr).try_init(),
+        Output::Stderr => lines.without_time().with_writer(io::stderr).try_init(),
+        Output::File => lines.with_writer(io::stderr).try_init(),
         Output::Juju => {
             let previous_hook = panic::take_hook();
             panic::set_hook(Box::new(move |panic_info| {
                 spill();
                 previous_hook(panic_info);
             }));
-            lines.with_level(false).with_writer(Buffered).try_init()
+            lines
+                .without_time()
+                .with_level(false)
+                .with_writer(Buffered)
+                .try_init()
         }
     };
     if invalid {

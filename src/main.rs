@@ -50,6 +50,12 @@ enum Command {
         #[arg(long)]
         file: PathBuf,
     },
+    /// Switches over, without Juju; run by the watcher before a rolling update replaces the primary's pod.
+    HandOver {
+        /// What the charm last knew, written by the charm.
+        #[arg(long)]
+        file: PathBuf,
+    },
     /// Makes a replica in sync promotable, without Juju; run by the watcher where no hook does it.
     Promotable {
         /// What the charm last knew, written by the charm.
@@ -78,7 +84,15 @@ fn main() -> ExitCode {
     } else {
         // Juju shows an action's stderr to whoever runs it: only what is wrong belongs there.
         let in_action = !told("JUJU_ACTION_NAME").is_empty();
-        logging::init(in_action.then_some("error"), Output::Stderr);
+        // The journal has its own times, and so has whoever reads the output of an action or a command.
+        let has_times = !told("JOURNAL_STREAM").is_empty()
+            || matches!(command, None | Some(Command::Plan | Command::Verify));
+        let output = if has_times {
+            Output::Stderr
+        } else {
+            Output::File
+        };
+        logging::init(in_action.then_some("error"), output);
     }
     // One thread is enough: a hook waits for others most of its time.
     let runtime = match tokio::runtime::Builder::new_current_thread()
@@ -100,6 +114,11 @@ fn main() -> ExitCode {
                 .map(|()| ExitCode::SUCCESS),
             Some(Command::GracefulShutdown { file }) => {
                 Box::pin(offline::graceful_shutdown::run(&file))
+                    .await
+                    .map(|()| ExitCode::SUCCESS)
+            }
+            Some(Command::HandOver { file }) => {
+                Box::pin(offline::graceful_shutdown::hand_over(&file))
                     .await
                     .map(|()| ExitCode::SUCCESS)
             }

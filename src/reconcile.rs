@@ -24,7 +24,8 @@ use crate::{
     context::Context,
     integrations::{
         backup_store, credentials, data_files, exposed_passwords, kubernetes_services,
-        manual_changes, memory, monitoring, peers, redis_interface, tls, valkey_client,
+        manual_changes, memory, monitoring, name_service, peers, place, redis_interface,
+        rolling_update, tls, valkey_client,
     },
     limits::RECONCILE_LIMIT,
     observe,
@@ -96,11 +97,14 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
     outcome::remember(ctx, &seen).await;
     if !leaving {
         manual_changes::keep(ctx, &seen).await;
+        place::keep(ctx).await;
         let notes = [
             memory::keep(ctx, &seen).await,
             data_files::keep(ctx, &seen).await,
         ];
         ctx.notes.extend(notes.into_iter().flatten());
+        ctx.notes.extend(rolling_update::keep(ctx).await);
+        ctx.notes.extend(name_service::note(ctx).await);
         monitoring::keep(ctx).await?;
         backup_store::keep(ctx).await?;
     }

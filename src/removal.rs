@@ -10,8 +10,8 @@ use crate::{
 use juju::{Environment, HookTools};
 use planner::{Intent, peer_data::UnitState};
 use workload::{
-    Backend as _, PebbleWorkload, Service, ServiceStatus, Stop,
-    limits::{SERVER_STOP_LIMIT, SMALL_STOP_LIMIT},
+    Backend as _, Service, ServiceStatus, Stop, Workload,
+    limits::{GRACEFUL_SHUTDOWN_LIMIT, POD_STOP_LIMIT, SERVER_STOP_LIMIT, SMALL_STOP_LIMIT},
 };
 
 /// Handles `storage-detaching`: the unit leaves the application, with a switchover first if it is the primary.
@@ -95,7 +95,13 @@ async fn end_services(ctx: &mut Context) -> anyhow::Result<()> {
     let gone = matches!(ctx.juju.mine.state, UnitState::Left | UnitState::Detached);
     if gone || ctx.juju.dying {
         apply::stop_charm_services(ctx).await?;
-    } else if ctx.juju.mine.state == UnitState::Member && PebbleWorkload::is_possible() {
+    } else if ctx.juju.mine.state == UnitState::Member
+        && let Some(Workload::Pebble(pebble)) = &ctx.workload
+    {
+        // The watcher has usually begun the same, and must not be stopped in the middle of it.
+        let _lock = pebble
+            .lock_end(GRACEFUL_SHUTDOWN_LIMIT + POD_STOP_LIMIT)
+            .await;
         apply::stop_charm_services(ctx).await?;
         Box::pin(graceful_shutdown::of_pod(ctx)).await;
         peers::flush(ctx).await?;

@@ -225,6 +225,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
         .map(|sample| start_digest(sample, started_as.as_deref()))
         .unwrap_or_default();
     let is_closed = crate::backups::is_closed(ctx.workload.as_ref()).await;
+    let pause = ctx.pause;
     match (&ctx.option_problem, &ctx.juju.mine.settings) {
         (Some(problem), running) => Settings {
             down_after_ms,
@@ -232,6 +233,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
             start_digest: running.clone().unwrap_or(digest),
             problems: vec![problem.clone()],
             databases: None,
+            pause,
         },
         (None, _) => Settings {
             down_after_ms,
@@ -245,6 +247,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
             start_digest: digest,
             problems: Vec::new(),
             databases: Some(ctx.options.databases),
+            pause,
         },
     }
 }

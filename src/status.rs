@@ -37,6 +37,8 @@ pub fn of_unit(ctx: &Context, seen: &Observation, plan: &Plan) -> Status {
 /// How urgent a note is. Juju's table shows only the first 120 characters of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
+    /// A person has to act, although the unit works.
+    Blocking,
     /// It explains whatever else is wrong, so every status has it.
     Cause,
     /// Something does not work, although the unit is active.
@@ -61,6 +63,10 @@ impl Note {
             text: text.into(),
             recheck: false,
         }
+    }
+
+    pub(crate) fn blocking(text: impl Into<String>) -> Self {
+        Self::new(Urgency::Blocking, text)
     }
 
     pub(crate) fn cause(text: impl Into<String>) -> Self {
@@ -105,6 +111,7 @@ fn notes(ctx: &Context, seen: &Observation) -> Vec<Note> {
         };
         let permanent = [
             (seen.members().len() == 2).then(|| "no automatic failover with two units".to_owned()),
+            planner::spread::crowded(seen).map(|it| it.to_string()),
             ctx.warning.as_ref().map(Warning::short),
             kernel.first().map(|it| format!("kernel setting {it}")),
         ];
@@ -122,10 +129,14 @@ fn notes(ctx: &Context, seen: &Observation) -> Vec<Note> {
 fn with_notes(mut status: Status, notes: &[Note]) -> Status {
     let mut notes = Vec::from_iter(notes);
     notes.sort_by_key(|note| note.urgency);
+    let is_active = status.kind == StatusKind::Active;
     for note in notes {
-        if status.kind == StatusKind::Active {
+        if note.urgency == Urgency::Blocking {
+            status.kind = StatusKind::Blocked;
+        }
+        if is_active {
             status.message = format!("{}; {}", status.message, note.text);
-        } else if note.urgency == Urgency::Cause {
+        } else if note.urgency <= Urgency::Cause {
             status.message = format!("{}; {}", note.text, status.message);
         }
     }

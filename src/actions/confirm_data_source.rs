@@ -80,7 +80,7 @@ pub async fn run(ctx: &mut Context, unit: &UnitName, empty: bool) -> anyhow::Res
 }
 
 /// Makes the watcher run a hook after this action. Juju does not notify a unit of its own changes.
-async fn schedule_hook(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
+pub(super) async fn schedule_hook(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
     if let Some(workload) = &ctx.workload {
         let now = unix_now().to_string();
         let path = workload.layout().wake();

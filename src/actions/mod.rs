@@ -13,11 +13,13 @@ pub mod import_data;
 pub mod pre_check;
 pub mod pre_refresh;
 pub mod probe;
+pub mod resume_refresh;
 pub mod status_detail;
 pub mod switchover;
 pub mod table;
 pub mod topology;
 pub mod verify;
+mod way_back;
 
 use std::process::ExitCode;
 
@@ -27,7 +29,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     context::Context,
     history,
-    integrations::{kubernetes_services, valkey_client},
+    integrations::{disruption_budget, kubernetes_services, name_service, valkey_client},
     observe, peer_tls,
 };
 use juju::{Environment, HookTools, hook_tools::LogLevel};
@@ -110,7 +112,12 @@ async fn run_action(
         "pre-refresh-check" => {
             let seen = observe::observe(ctx, Intent::Observe).await;
             let probes = probe::probe(ctx, &seen).await;
-            pre_refresh::answer(&pre_refresh::judge(&seen, &probes))
+            let mut readiness = pre_refresh::judge(&seen, &probes);
+            readiness.way_back = Some(way_back::command(ctx, &seen).await);
+            pre_refresh::answer(&readiness)
+        }
+        "resume-refresh" | "force-refresh-start" => {
+            Box::pin(resume_refresh::run(ctx, name, parameters)).await
         }
         "failover-history" => {
             let workload = ctx
@@ -157,11 +164,22 @@ async fn run_action(
     }
 }
 
-/// Checks what the planner does not see: labels and Services on Kubernetes, and known vulnerabilities of the servers.
+/// Checks what surrounds the members: Kubernetes and its DNS, nodes and zones, and known vulnerabilities.
 async fn external_findings(ctx: &Context, seen: &Observation) -> kubernetes_services::Findings {
     let mut found = kubernetes_services::check(ctx, seen).await;
     let changes = observe::package_changes(ctx).await;
     found.advice.extend(verify::vulnerabilities(seen, &changes));
+    found.advice.extend(disruption_budget::advice(ctx).await);
+    found
+        .advice
+        .extend(planner::spread::crowded(seen).map(|it| {
+            let units: Vec<&str> = it.units.iter().map(planner::UnitName::as_str).collect();
+            format!(
+                "{it}: it has {}; spread the units with constraints",
+                units.join(", ")
+            )
+        }));
+    found.wrong.extend(name_service::trouble(ctx).await);
     found
 }
 

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use kubernetes::pod_of_host;
 use planner::{
     Observation, UnitName,
     peer_data::LockPurpose,
@@ -32,6 +33,8 @@ pub struct Readiness {
     pub hands_over_to: Option<UnitName>,
     /// What happens, step by step.
     pub steps: Vec<String>,
+    /// The command that returns to what runs now.
+    pub way_back: Option<String>,
 }
 
 /// Checks whether a refresh is safe now.
@@ -54,8 +57,13 @@ pub fn judge(seen: &Observation, probes: &Probes) -> Readiness {
     reasons.extend(refresh::downgrade(seen).map(|reason| reason.to_string()));
     let primary = seen.primary();
     let mut order = members.clone();
-    order.retain(|unit| Some(unit) != primary.as_ref());
-    order.extend(primary.clone());
+    let are_pods = pod_of_host(seen.me.application(), &seen.local.address).is_some();
+    if are_pods {
+        order.reverse();
+    } else {
+        order.retain(|unit| Some(unit) != primary.as_ref());
+        order.extend(primary.clone());
+    }
     let mut hands_over_to = None;
     match (&primary, members.len()) {
         (_, 0) => reasons.push("no unit has joined yet".to_owned()),
@@ -74,9 +82,14 @@ pub fn judge(seen: &Observation, probes: &Probes) -> Readiness {
         safe: reasons.is_empty(),
         reasons,
         notes: notes(seen, &members),
-        steps: steps(&order, primary.as_ref(), hands_over_to.as_ref()),
+        steps: if are_pods {
+            steps_of_pods(&order)
+        } else {
+            steps(&order, primary.as_ref(), hands_over_to.as_ref())
+        },
         order,
         hands_over_to,
+        way_back: None,
     }
 }
 
@@ -109,7 +122,17 @@ fn notes(seen: &Observation, members: &[UnitName]) -> Vec<String> {
     notes
 }
 
-/// Describes what happens.
+/// Describes what happens on Kubernetes.
+fn steps_of_pods(order: &[UnitName]) -> Vec<String> {
+    let step = |unit| {
+        format!(
+            "{unit}: switches over if it is the primary; its new pod copies the writes it missed"
+        )
+    };
+    order.iter().map(step).collect()
+}
+
+/// Describes what happens on machines.
 fn steps(order: &[UnitName], primary: Option<&UnitName>, to: Option<&UnitName>) -> Vec<String> {
     let mut steps = vec![
         "all units: the charm and its watcher are replaced; Valkey only restarts if its program, its service or a setting that requires a restart has changed".to_owned(),
@@ -141,6 +164,7 @@ pub fn answer(readiness: &Readiness) -> anyhow::Result<Answer> {
     text.push_str(&table::list("Reasons:", &readiness.reasons));
     text.push_str(&table::list("Notes:", &readiness.notes));
     text.push_str(&table::list("Steps, one after another:", &readiness.steps));
+    text.push_str(&table::list("To go back:", readiness.way_back.as_slice()));
     let answer = Answer::new(text, readiness)?;
     Ok(if readiness.safe {
         answer

@@ -474,6 +474,9 @@ const fn advice(reason: &Reason) -> Option<&'static str> {
         Reason::NoPrimary => Some(
             "if this persists, check the Sentinels with action `show-topology`; after a full outage, choose the data with action `confirm-data-source`",
         ),
+        Reason::Paused(_) => Some(
+            "check the refreshed units; then run action `resume-refresh`, or go back with the command from `pre-refresh-check`",
+        ),
         Reason::NoTarget(_) => Some("check with action `show-topology` why no replica is in sync"),
         Reason::LastCopy(_) => Some(
             "add or repair a unit, so that it can copy the data; `juju remove-unit --force` discards the data",

@@ -9,11 +9,12 @@ use crate::{
     integrations::{memory, tls},
     last_start::{Failure, Kills, LastStart},
     limits::{POLL_MIN, SERVER_START_LIMIT},
-    position, settings,
+    position, settings, standing,
 };
 use planner::{
     Load,
     peer_data::Identity,
+    refresh,
     starting::{self, Cause, Databases, Files, Source},
 };
 use valkey::{
@@ -144,6 +145,22 @@ async fn replace_unreadable(ctx: &Context, follow: Option<&str>) -> anyhow::Resu
     Ok(())
 }
 
+/// Preserves files of a newer version than the `installed` one, if that can copy the data of `primary` instead.
+async fn replace_newer(ctx: &Context, primary: &str, installed: &str) -> anyhow::Result<()> {
+    let info = standing::server_info(primary, credentials(ctx)?).await;
+    let version = info
+        .filter(|it| it.role == Role::Primary)
+        .and_then(|it| it.version);
+    if refresh::can_copy(Some(installed), version.map(|it| it.to_string()).as_deref()) {
+        let workload = workload(ctx)?;
+        if let Some(path) = workload.preserve_data("newer-version", Keep::Move).await? {
+            info!(path = %path.display(), "Preserved the files of a newer version; the server copies the primary's data");
+        }
+        workload.end_loading().await?;
+    }
+    Ok(())
+}
+
 /// Writes the files that the server reads when it starts, and returns the command that starts it.
 ///
 /// # Errors
@@ -157,11 +174,19 @@ pub async fn prepare_server(
     load: Load,
 ) -> anyhow::Result<Launch> {
     let workload = workload(ctx)?;
+    let is_ending = matches!(&workload, Workload::Pebble(pebble) if pebble.is_ending());
+    anyhow::ensure!(
+        !is_ending,
+        "the pod is ending; the next one starts the server"
+    );
     let binary = workload.server().await?;
     let layout = workload.layout().clone();
     let last = review(&workload).await?;
     let cause = last.failure.as_ref().map(|it| it.cause);
     replace_unreadable(ctx, follow).await?;
+    if let (Some(Cause::Version), Some(primary)) = (cause, follow) {
+        replace_newer(ctx, primary, &binary.version).await?;
+    }
     delete_leftovers(&workload, Service::Server).await;
     let data = workload.data_presence().await?;
 

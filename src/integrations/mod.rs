@@ -5,13 +5,17 @@
 pub mod backup_store;
 pub mod credentials;
 pub(crate) mod data_files;
+pub mod disruption_budget;
 pub mod exposed_passwords;
 pub mod kubernetes_services;
 pub mod manual_changes;
 pub(crate) mod memory;
 pub mod monitoring;
+pub mod name_service;
 pub mod peers;
+pub mod place;
 pub mod redis_interface;
+pub mod rolling_update;
 pub mod tls;
 pub mod valkey_client;
 

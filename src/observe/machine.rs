@@ -334,7 +334,10 @@ pub(super) async fn observe(
         None => false,
     };
     local.sentinel_tls_differs |= !peer_tls::is_sentinel_current(ctx, workload).await;
-    local.server_version = workload.server().await.ok().map(|server| server.version);
+    if let Ok(server) = workload.server().await {
+        local.server_version = Some(server.version);
+        local.program = server.build.map(|build| build.digest);
+    }
     local
 }
 

@@ -5,7 +5,9 @@
 //! data, so that a partial resync is sufficient after the reboot. If the service stops for another reason, there is
 //! nothing left to decide.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
+
+use anyhow::Context as _;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
@@ -16,17 +18,21 @@ use planner::{
     shutdown::{self, Decision},
 };
 use workload::{
+    PebbleWorkload, Workload,
     limits::{GRACEFUL_SHUTDOWN_LIMIT, POD_STOP_LIMIT},
     machine,
 };
 
-/// Switches over and saves the data, if the machine is shutting down.
+/// Switches over and saves the data, if the machine is shutting down or this is a pod.
 ///
 /// # Errors
 ///
 /// When the state of the last hook cannot be read, or the server does not save. systemd stops the server afterwards in
 /// any case.
 pub async fn run(file: &Path) -> anyhow::Result<()> {
+    if PebbleWorkload::is_possible() {
+        return end_pod(file).await;
+    }
     if !machine::is_going_down().await? {
         return Ok(());
     }
@@ -48,11 +54,41 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// Does what the hook `stop` would do, unless that has begun.
+async fn end_pod(file: &Path) -> anyhow::Result<()> {
+    let known = super::read(file).await?;
+    let workload = known.workload();
+    let Workload::Pebble(pebble) = &workload else {
+        return Ok(());
+    };
+    let Some(_lock) = pebble.lock_end(Duration::ZERO).await else {
+        return Ok(());
+    };
+    Box::pin(of_pod(&mut known.context(workload.clone())?)).await;
+    Ok(pebble.let_pod_end().await?)
+}
+
+/// Switches over, because a rolling update is about to replace this unit's pod.
+///
+/// # Errors
+///
+/// When the state of the last hook cannot be used, or the time is up.
+pub async fn hand_over(file: &Path) -> anyhow::Result<()> {
+    let known = super::read(file).await?;
+    let workload = known.workload();
+    let mut ctx = known.context(workload)?;
+    timeout(
+        GRACEFUL_SHUTDOWN_LIMIT,
+        switch_over(&mut ctx, shutdown::of_machine),
+    )
+    .await
+    .context("cannot switch over in time")
+}
+
 /// Switches over and saves the data, when Kubernetes ends this unit's pod.
 ///
-/// Kubernetes stops all containers of a pod at the same time, but Pebble gives this hook some time before it stops the
-/// server. During this time, the pod also waits for units that are away. Kubernetes replaces pods one after another,
-/// but it considers a pod ready before the unit has joined again.
+/// Kubernetes stops all containers of a pod at the same time, but Pebble gives the charm some time before it stops the
+/// server. During this time, the pod also waits for units that are away, in case nothing has held its eviction.
 ///
 /// If the server has exited anyway, it has paused writes until its replicas had everything, and saved its data. One of
 /// the replicas is then promoted immediately, without waiting for the failure to be detected. If the time is not

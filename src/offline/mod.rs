@@ -36,6 +36,8 @@ pub(super) struct Known {
     charm_dir: PathBuf,
     storage: PathBuf,
     run: PathBuf,
+    #[serde(default)]
+    is_pod: bool,
     address: String,
     config: Map<String, Value>,
     #[serde(default)]
@@ -55,7 +57,7 @@ pub async fn note(ctx: &Context) -> anyhow::Result<()> {
     let (Some(workload), Some(credentials)) = (&ctx.workload, &ctx.credentials) else {
         return Ok(());
     };
-    if workload.kind() != Kind::Systemd {
+    if workload.kind() == Kind::Process {
         return Ok(());
     }
     let layout = workload.layout();
@@ -65,6 +67,7 @@ pub async fn note(ctx: &Context) -> anyhow::Result<()> {
         charm_dir: ctx.env.charm_dir.clone(),
         storage: layout.storage().to_owned(),
         run: layout.run().to_owned(),
+        is_pod: workload.kind().is_pod(),
         address: ctx.juju.address.clone(),
         config: ctx.juju.config.clone(),
         redis_relations: ctx.juju.redis_relations.clone(),
@@ -103,10 +106,15 @@ pub(super) async fn read(file: &Path) -> anyhow::Result<Known> {
 }
 
 impl Known {
-    /// Returns the systemd services of the unit.
+    /// Returns the services of the unit.
     pub(super) fn workload(&self) -> Workload {
         let layout = Layout::new(&self.storage, &self.run);
-        Workload::new(Kind::Systemd, layout, self.unit.as_str())
+        let kind = if self.is_pod {
+            Kind::Pebble
+        } else {
+            Kind::Systemd
+        };
+        Workload::new(kind, layout, self.unit.as_str())
     }
 
     /// Builds the context that a hook would have.

@@ -35,6 +35,9 @@ pub(super) fn refusal(me: &UnitName, plan: &Plan, failure: Option<Failure>) -> a
 
 /// Writes down what must be known outside of this hook: changes of the primary, the units, what services may do.
 pub(super) async fn remember(ctx: &mut Context, seen: &Observation) {
+    if let Some(program) = planner::pause::program_to_publish(seen) {
+        ctx.juju.mine.program = Some(program);
+    }
     if let Some(workload) = &ctx.workload {
         let history = history::update(workload, seen).await;
         if history.news.is_some() {
@@ -114,9 +117,10 @@ pub(super) async fn schedule(
         warn!(error = %error, "Cannot schedule the next reconcile");
     }
     // The planner starts the watcher together with the server. A unit that is blocked before that needs it, too: Juju
-    // sends no event when somebody grants a secret, resets an option or installs the server.
+    // sends no event when somebody grants a secret, resets an option or installs the server. In a pod, it also decides
+    // whether a rolling update goes on.
     let stays = seen.intent == Intent::Reconcile && !seen.mine().dying;
-    if is_blocked
+    if (is_blocked || workload.kind().is_pod())
         && stays
         && seen.local.watch == Process::Stopped
         && let Err(error) = apply::start_watch(ctx).await

@@ -15,7 +15,7 @@ use tracing::debug;
 
 use crate::{
     clients::server_client,
-    limits::{FENCE_RETRY, FROZEN_PERIOD},
+    limits::{FENCE_RETRY, FROZEN_PERIOD, PEBBLE_QUIET},
     observe,
 };
 use planner::limits::FREEZE_NOTICED;
@@ -206,6 +206,8 @@ struct Question<'a> {
     open: Option<BoxFuture<'a, Reply>>,
     /// When the first question was asked that has no answer yet.
     since: Option<Duration>,
+    /// When Pebble last said that the server does not run.
+    stopped_at: Option<Instant>,
 }
 
 /// The connection, if there is one, and the answer.
@@ -218,6 +220,7 @@ impl<'a> Question<'a> {
             client: None,
             open: None,
             since: None,
+            stopped_at: None,
         }
     }
 
@@ -258,7 +261,7 @@ impl<'a> Question<'a> {
         self.client = client;
         let error = match answer {
             Ok(answer) => {
-                self.since = None;
+                (self.since, self.stopped_at) = (None, None);
                 return Heard::Answer(Arc::new(answer));
             }
             Err(error) => error,
@@ -283,9 +286,18 @@ impl<'a> Question<'a> {
     }
 
     /// Returns whether the server is running.
-    async fn is_running(&self) -> bool {
-        let status = self.server.workload.status(Service::Server).await;
-        status.is_ok_and(ServiceStatus::is_running)
+    async fn is_running(&mut self) -> bool {
+        if self
+            .stopped_at
+            .is_some_and(|at| at.elapsed() < PEBBLE_QUIET)
+        {
+            return false;
+        }
+        let workload = self.server.workload;
+        let status = workload.status(Service::Server).await;
+        let is_running = status.is_ok_and(ServiceStatus::is_running);
+        self.stopped_at = (!is_running && workload.kind().is_pod()).then(Instant::now);
+        is_running
     }
 }
 

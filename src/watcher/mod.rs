@@ -15,7 +15,8 @@
 //! - makes a replica promotable if no hook does,
 //! - shuts clients out during a restore in place,
 //! - measures how long a failover took,
-//! - directs clients to the new primary on Kubernetes,
+//! - on Kubernetes, directs clients to the new primary, makes rolling updates and drains wait for Valkey, and switches
+//!   over when its pod ends,
 //! - serves metrics, if anybody wants them, and
 //! - reports the role of the local server over HTTP, if the option `health-port` is set.
 //!
@@ -34,9 +35,12 @@ mod heartbeat;
 mod http;
 mod local_server;
 mod metrics;
+mod pod_end;
 mod promotable;
 mod promotion;
+mod readiness;
 mod restoring;
+mod rollout;
 mod room;
 mod scripts;
 mod sentinels;
@@ -104,6 +108,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         Credentials::from_secret(&file.credentials).context("cannot use the passwords")?;
     let switched = Notify::new();
     let replaced = Notify::new();
+    let changed = Notify::new();
     let outage = promotion::Outage::default();
     let heartbeat = heartbeat::Heartbeat::new(file.detection.unwrap_or(DETECTION_DEFAULT));
     let server = LocalServer::new(&workload, &file.address, &credentials);
@@ -112,10 +117,13 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
     tokio::select! {
         biased;
         () = waker.serve() => {}
-        () = Box::pin(announcements(&workload, &file.address, &credentials, &waker, &outage, [&switched, &replaced])) => {}
-        () = Box::pin(services::keep(&file, &credentials, &workload, &switched)) => {}
-        () = Box::pin(exits::watch(&workload, Service::Server, &waker)) => {}
-        () = Box::pin(exits::watch(&workload, Service::Sentinel, &waker)) => {}
+        () = Box::pin(announcements(&workload, &file.address, &credentials, &waker, &outage, [&switched, &replaced, &changed])) => {}
+        () = Box::pin(services::keep(&file, &credentials, &workload, [&switched, &changed], server.news())) => {}
+        () = Box::pin(rollout::keep(&file, &credentials, &workload, &waker)) => {}
+        () = Box::pin(readiness::keep(&workload, &file.address, &credentials, server.news())) => {}
+        () = Box::pin(pod_end::guard(&workload)) => {}
+        () = Box::pin(exits::watch(&workload, Service::Server, &file.address, &waker)) => {}
+        () = Box::pin(exits::watch(&workload, Service::Sentinel, &file.address, &waker)) => {}
         () = Box::pin(drift::guard(&workload, server.news(), &waker)) => {}
         () = heartbeat.notice_pauses() => {}
         () = Box::pin(server.ask_forever()) => {}
@@ -139,8 +147,8 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Wakes the charm when Sentinel announces a change. Notifies `switched` when the primary has changed, and `replaced`
-/// when the local server is being replaced as the primary.
+/// Wakes the charm when Sentinel announces a change. Notifies `switched` when the primary has changed, `replaced` when
+/// the local server is being replaced as the primary, and `changed` of everything.
 ///
 /// If Sentinel names a primary that is not a unit, Sentinel is stopped first. It would make the servers replicas of
 /// that host within seconds, and they would discard their data.
@@ -150,7 +158,7 @@ async fn announcements(
     credentials: &Credentials,
     waker: &Waker,
     outage: &promotion::Outage,
-    [switched, replaced]: [&Notify; 2],
+    [switched, replaced, changed]: [&Notify; 3],
 ) {
     let user = InternalUser::CharmedSentinelOperator;
     let Ok(endpoint) = endpoint(address, SENTINEL_PORT) else {
@@ -181,6 +189,7 @@ async fn announcements(
                         switched.notify_one();
                     }
                     if let Some(why) = reason_to_wake(&event) {
+                        changed.notify_one();
                         waker.wake(why);
                     }
                 }

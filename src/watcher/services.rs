@@ -10,33 +10,38 @@ use tokio::{sync::Notify, time::sleep};
 use tracing::warn;
 
 use crate::{
-    clients::{sentinel_client, server_client},
-    context::WatchFile,
-    limits::SERVICES_PERIOD,
+    clients::sentinel_client, context::WatchFile, limits::SERVICES_PERIOD, standing::server_info,
 };
 use kubernetes::{self, Access, PodRole, Wanted, application_of_unit, pod_of_host, pod_of_unit};
-use valkey::{Credentials, Role as ServerRole, ServerInfo};
+use planner::limits::TARGET_SILENCE_MAX_S;
+use valkey::{Credentials, Role as ServerRole, ServerInfo, server_info::Stage};
 use workload::{Backend as _, Service, Workload};
+
+use super::local_server::{Heard, News};
 
 /// First pause after a failure. It doubles up to the period.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Keeps labels and Services up to date, and updates them immediately when `switched` announces a new primary. Does
-/// nothing if there is no API server.
+/// Keeps labels and Services up to date: at once when `switched` announces a new primary, when a member has `changed`,
+/// or when the local server has. Does nothing if there is no API server.
 pub(super) async fn keep(
     file: &WatchFile,
     credentials: &Credentials,
     workload: &Workload,
-    switched: &Notify,
+    [switched, changed]: [&Notify; 2],
+    mut news: News,
 ) {
     let Some(access) = &file.kubernetes else {
         return pending().await;
     };
     let mut pause = RETRY;
-    let mut logged = None;
+    let (mut logged, mut stage) = (None, None);
     loop {
         let announced = tokio::select! {
+            biased;
             () = switched.notified() => true,
+            () = changed.notified() => false,
+            () = next_stage(&mut news, &mut stage) => false,
             () = sleep(pause) => false,
         };
         let problem = update(file, credentials, workload, access, announced).await;
@@ -53,6 +58,20 @@ pub(super) async fn keep(
                 warn!(reason = problem, "Labels and Services are not up to date");
             }
             logged = problem;
+        }
+    }
+}
+
+/// Returns when the local server has reached another stage than the `known` one.
+async fn next_stage(news: &mut News, known: &mut Option<Stage>) {
+    loop {
+        let stage = match news.next().await {
+            Heard::Answer(answer) => Some(answer.info.stage()),
+            Heard::Ended => None,
+            Heard::Silence(_) | Heard::Busy(_) => continue,
+        };
+        if std::mem::replace(known, stage) != *known {
+            return;
         }
     }
 }
@@ -96,7 +115,37 @@ async fn desired_state(
             .status(Service::Server)
             .await
             .is_ok_and(|status| !status.is_running());
-    wanted(application, me, primary, info.as_ref(), stopped)
+    let mut wanted = wanted(application, me, primary, info.as_ref(), stopped);
+    // The Services also lead to pods that are not ready, and a pod that is lost cannot remove its own label.
+    if wanted.services {
+        let lost = lost_replicas(&file.address, credentials, info.as_ref()).await;
+        let pods = lost
+            .iter()
+            .flatten()
+            .filter_map(|host| pod_of_host(application, host));
+        for pod in pods {
+            wanted.roles.entry(pod).or_insert(None);
+        }
+    }
+    wanted
+}
+
+/// Returns the hosts of the replicas that the local Sentinel cannot reach, and that the `primary` does not hear.
+async fn lost_replicas(
+    address: &str,
+    credentials: &Credentials,
+    primary: Option<&ServerInfo>,
+) -> Option<Vec<String>> {
+    let client = sentinel_client(address, credentials).await.ok()?;
+    let attached = &primary?.replicas;
+    let is_heard = |host: &str| {
+        attached
+            .iter()
+            .any(|it| it.address.host() == host && it.lag_s <= TARGET_SILENCE_MAX_S)
+    };
+    let replicas = client.replicas().await.ok()?.into_iter();
+    let lost = replicas.filter(|it| it.flags.is_down() && !is_heard(it.address.host()));
+    Some(lost.map(|it| it.address.host().to_owned()).collect())
 }
 
 /// Returns the primary that the local Sentinel names, if its view counts.
@@ -109,11 +158,6 @@ async fn primary_of_sentinel(
     let is_current = announced || client.ckquorum().await.is_ok_and(|answer| answer.is_ok());
     let view = client.primary().await.ok()??;
     is_current.then(|| view.address.host().to_owned())
-}
-
-async fn server_info(address: &str, credentials: &Credentials) -> Option<ServerInfo> {
-    let client = server_client(address, credentials).await.ok()?;
-    client.info().await.ok()
 }
 
 /// Returns the desired labels and Services, as far as this unit alone can determine them.

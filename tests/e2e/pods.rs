@@ -4,137 +4,18 @@
 //! Needs root, since `juju-local` builds pods from namespaces. Each test has its own network. The clients resolve all
 //! names, as they would in a cluster. Each case prints what it cost; `docs/benchmarks.md` has the figures.
 
-use std::{
-    ops::Deref,
-    time::{Duration, Instant},
-};
+use std::{fs, time::Duration};
 
 use testkit::{
     drills::IN_FLIGHT,
     hooks, large_data,
     model::{A_UNIT, Model, Unit},
-    oracles::Settled,
-    pods::Net,
-    rolling::{Story, watched},
-    timing::{self, PLANNED_GAP, SERVER_HUNG},
-    writers::Writers,
+    pods::{Net, Pods},
+    programs,
+    timing::{PLANNED_GAP, SERVER_HUNG},
 };
 
 use crate::health::check;
-
-/// The application in pods, and clients that write.
-struct Pods {
-    // Dropped in this order: the clients, the model, the network.
-    writers: Option<Writers>,
-    model: Model,
-    _net: Net,
-}
-
-/// What an event cost.
-struct Cost {
-    settled: Settled,
-    gap: Duration,
-    story: Story,
-}
-
-impl Deref for Pods {
-    type Target = Model;
-
-    fn deref(&self) -> &Model {
-        &self.model
-    }
-}
-
-impl Pods {
-    fn deployed(units: usize) -> (Self, Settled) {
-        let net = Net::enter();
-        let model = Model::in_pods().detecting();
-        model.deploy(units, &[("health-port", "8008")]);
-        let settled = model.settled(units, A_UNIT * u32::try_from(units).unwrap_or(1));
-        let writers = Some(Writers::start_usual(&model));
-        let pods = Self {
-            writers,
-            model,
-            _net: net,
-        };
-        (pods, settled)
-    }
-
-    fn writers(&self) -> &Writers {
-        self.writers.as_ref().expect("the clients write")
-    }
-
-    /// Triggers an event, waits until `units` pods have settled, and returns what it cost.
-    fn cost(&self, what: &str, units: usize, event: impl FnOnce()) -> Cost {
-        let begun = Instant::now();
-        let (settled, story) = watched(&self.model, || {
-            event();
-            self.writers().flowing(&self.model);
-            self.settled(units, A_UNIT * 3)
-        });
-        let whole = begun.elapsed();
-        self.writers().flowing(&self.model);
-        let gap = self.writers().longest_gap(begun);
-        println!(
-            "pods | {what} | writes paused for {} ms | recovered after {:.1} s | {} partial, {} full copies",
-            gap.as_millis(),
-            whole.as_secs_f64(),
-            story.partial,
-            story.full,
-        );
-        Cost {
-            settled,
-            gap,
-            story,
-        }
-    }
-
-    /// Evicts pods and waits until they have returned with other addresses.
-    fn evict(&self, options: &[&str], pods: &[Unit]) {
-        let names: Vec<&str> = pods.iter().map(|unit| unit.name.as_str()).collect();
-        self.handle(&[&["evict"], options, &names].concat());
-        self.wait_until("the pods have returned", A_UNIT * 2, || {
-            let now = self.units();
-            let returned = |unit: &Unit| {
-                now.iter()
-                    .any(|one| one.name == unit.name && one.address != unit.address)
-            };
-            if pods.iter().all(returned) {
-                Ok(())
-            } else {
-                Err(format!("{now:?}"))
-            }
-        });
-    }
-
-    /// Kills a unit's server, as a crash would.
-    fn kill_server(&self, unit: &Unit) {
-        hooks::exec(
-            self,
-            &unit.name,
-            "PEBBLE_SOCKET=/charm/containers/valkey/pebble.socket /charm/bin/pebble signal SIGKILL server",
-        );
-    }
-
-    /// Stops the clients and expects that at most `most` acknowledged writes are missing.
-    fn expect_lost_at_most(mut self, most: usize, settled: &Settled) {
-        let writers = self.writers.take().expect("the clients write");
-        let verdict = writers.verify(&self.model, settled.primary.address);
-        println!(
-            "pods | acknowledged writes lost: {} of {}",
-            verdict.lost.len(),
-            verdict.acknowledged.len()
-        );
-        verdict.expect_lost_at_most(most);
-    }
-}
-
-impl Cost {
-    fn expect_gap(&self, most: Duration) -> &Self {
-        timing::at_most("gap of writes", self.gap, most);
-        self
-    }
-}
 
 #[test]
 fn scaling_pods_up_and_down_loses_nothing() {
@@ -179,20 +60,14 @@ fn an_evicted_primary_switches_over_and_a_refresh_replaces_one_pod_at_a_time() {
     });
     assert_ne!(cost.settled.primary.name, primary.name);
     cost.expect_gap(PLANNED_GAP).story.expect_partial(1);
-    let before = pods.units();
-    let cost = pods.cost("all pods are replaced by a refresh, one by one", 3, || {
-        let charm = testkit::charm::in_pods().display().to_string();
-        pods.juju(&["refresh", "valkey", "--path", &charm]);
-        pods.wait_until("all pods are new", A_UNIT * 3, || {
-            let now = pods.units();
-            let same = |unit: &Unit| before.iter().any(|one| one.address == unit.address);
-            if now.len() == 3 && !now.iter().any(same) {
-                Ok(())
-            } else {
-                Err(format!("{now:?}"))
-            }
-        });
+    // Without trust, only the pod's readiness holds the refresh, for longer than an ending pod would wait.
+    pods.handle(&["setting", "start-delay-seconds=30"]);
+    let cost = pods.cost("a refresh without trust, 30 s for each start", 3, || {
+        let before = pods.units();
+        pods.refresh();
+        pods.await_new(&before);
     });
+    assert_eq!(cost.story.most_down, 1);
     cost.expect_gap(PLANNED_GAP).story.expect_partial(3);
     assert_eq!(cost.story.order(), ["valkey/2", "valkey/1", "valkey/0"]);
     pods.expect_lost_at_most(0, &cost.settled);
@@ -286,4 +161,73 @@ fn a_crashed_replica_with_much_data_starts_without_its_files() {
     large_data::expect_empty_start(&pods, &replicas[0], &primary);
     let settled = pods.settled(3, A_UNIT);
     pods.expect_lost_at_most(0, &settled);
+}
+
+#[test]
+fn a_stop_that_comes_late_or_only_in_the_next_pod_costs_no_copy() {
+    let (pods, mut settled) = Pods::deployed(3);
+    // Pebble waits 13 s for the charm.
+    pods.handle(&["setting", "stop-delay-seconds=17"]);
+    for what in ["`stop` comes after 17 s", "`stop` is cut off"] {
+        let primary = settled.primary;
+        let cost = pods.cost(what, 3, || pods.evict(&[], std::slice::from_ref(&primary)));
+        assert_ne!(cost.settled.primary.name, primary.name, "{what}");
+        cost.expect_gap(PLANNED_GAP).story.expect_partial(1);
+        settled = cost.settled;
+        pods.handle(&["setting", "stop-delay-seconds=0", "retry-seconds=1"]);
+        let hangs = r#"sed -i '2i [ "$JUJU_DISPATCH_PATH" != hooks/stop ] || sleep 600' dispatch"#;
+        hooks::exec(&pods, &settled.primary.name, hangs);
+    }
+    pods.expect_lost_at_most(0, &settled);
+}
+
+#[test]
+fn the_pebble_of_the_oldest_juju_runs_the_pods() {
+    let net = Net::enter();
+    let model = Model::in_pods();
+    let pebble = format!("pebble={}", programs::oldest_pebble().display());
+    model.handle(&["setting", &pebble]);
+    let (pods, settled) = Pods::of(net, model, 2);
+    let cost = pods.cost("an eviction with the oldest Pebble", 2, || {
+        pods.evict(&[], std::slice::from_ref(&settled.primary));
+    });
+    assert_ne!(cost.settled.primary.name, settled.primary.name);
+    pods.await_ready();
+    pods.expect_lost_at_most(0, &cost.settled);
+}
+
+#[test]
+fn logs_show_valkey_and_the_watcher_and_the_status_names_dns() {
+    let _net = Net::enter();
+    let model = Model::in_pods().with_units(1);
+    hooks::rests(&model, "valkey/0");
+    let requests = || {
+        let log = fs::read_to_string(model.server_log("valkey/0")).unwrap();
+        log.matches("GET /v1/services").count()
+    };
+    let before = requests();
+    assert!(before > 0, "Pebble logs each request");
+    std::thread::sleep(Duration::from_secs(10));
+    // The watcher asks twice a minute for each of two services.
+    assert!(requests() - before <= 4, "{} requests", requests() - before);
+
+    hooks::hook(&model, "valkey/0");
+    let log = model.juju(&["debug-log", "-n", "1000"]);
+    let line = log.lines().find(|line| line.contains("watcher: Watching"));
+    assert!(line.is_some_and(|line| line.contains(r#"at="20"#)), "{log}");
+
+    for trouble in ["names-delay-seconds=2", "names-silent=true"] {
+        model.handle(&["setting", trouble]);
+        hooks::hook(&model, "valkey/0");
+        hooks::notes(&model, "valkey/0", "the cluster's DNS does not answer");
+        model.handle(&["setting", "names-delay-seconds=0", "names-silent=false"]);
+        model.wait_until("the status is back by itself", A_UNIT, || {
+            let message = model.unit("valkey/0").message;
+            if message.contains("DNS") {
+                Err(message)
+            } else {
+                Ok(())
+            }
+        });
+    }
 }

@@ -336,3 +336,61 @@ fn version_of(model: &Model, unit: &testkit::model::Unit) -> String {
         .expect("the server answers");
     info_field(&info.text().unwrap_or_default(), "valkey_version").expect("it has a version")
 }
+
+#[test]
+fn an_upgrade_of_valkey_pauses_goes_back_and_is_resumed() {
+    let (program, model, primary) = deployed(None);
+    // The older version tries the files of the newer one first.
+    let model = model.with_damaged_files();
+    let (old, newest) = (version_of(&model, &primary), newest_version());
+    let writers = Writers::start_usual(&model);
+    let check = model.run(&primary.name, "pre-refresh-check", &[]).all();
+    assert!(
+        check.contains(&format!("provide valkey-server {old} again")),
+        "{check}"
+    );
+    model.configure(&[("pause-after-unit-refresh", "first")]);
+    let pause = || {
+        program.replace_with(&newest_valkey());
+        refresh(&model);
+        let message = hooks::says(&model, &primary.name, &["refresh paused"]).message;
+        let next = model
+            .units()
+            .into_iter()
+            .find(|it| message.contains(&format!("run {} ", it.name)));
+        let next = next.unwrap_or_else(|| panic!("{message}"));
+        assert_eq!(
+            hooks::says(&model, &next.name, &["refresh paused"]).workload,
+            "blocked"
+        );
+        let mut upgraded = model.units();
+        upgraded.retain(|unit| version_of(&model, unit) == newest);
+        assert!(
+            matches!(&upgraded[..], [one] if one.name != primary.name),
+            "{upgraded:?}"
+        );
+        hooks::rests(&model, &upgraded[0].name);
+        (upgraded.remove(0), next)
+    };
+
+    let (first, _) = pause();
+    let refused = model.run(&first.name, "resume-refresh", &[]);
+    assert!(
+        refused.message.contains("waits for no refresh"),
+        "{}",
+        refused.all()
+    );
+    let ((), story) = rolling::watched(&model, || {
+        program.replace_with(Path::new(SYSTEM_SERVER));
+        refresh(&model);
+        all_run(&model, &old);
+        model.settled(3, A_UNIT * 2);
+    });
+    assert_eq!(story.order(), [first.name.as_str()]);
+
+    let (_, next) = pause();
+    let resumed = model.run(&next.name, "resume-refresh", &[]);
+    assert!(resumed.completed(), "{}", resumed.all());
+    all_run(&model, &newest);
+    writers.expect_nothing_lost(&model, &model.settled(3, A_UNIT * 2).primary);
+}

@@ -1,4 +1,4 @@
-//! A real API server with its etcd on loopback, shared by the tests that run at the same time.
+//! A real API server with its etcd: shared on loopback, or with controllers in the network of one test.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
     crypto::ring,
@@ -28,6 +28,9 @@ const READY: Duration = Duration::from_secs(180);
 
 /// Longest that the API server may take for an answer, on a busy machine.
 const ANSWER: Duration = Duration::from_secs(30);
+
+/// The address in the certificate of the API server. Only a test's own network has it.
+const ADVERTISED: &str = "192.0.2.1";
 
 /// Token of the administrator.
 const ADMIN: &str = "the-administrator";
@@ -44,26 +47,28 @@ impl Drop for Process {
 
 /// A running API server.
 pub struct Cluster {
+    pub host: &'static str,
     pub port: u16,
     authorities: String,
     tls: Arc<ClientConfig>,
     namespaces: AtomicUsize,
     // Dropped in this order: the API server before etcd, which it needs.
+    controllers: Option<Process>,
     _api: Process,
     _etcd: Process,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
-/// Returns the folder of the programs, and builds them if necessary.
+/// Returns the folder of the programs, and installs them if necessary.
 fn programs() -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/kube-apiserver");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/kubernetes");
     let output = Command::new(script)
         .stdin(Stdio::null())
         .output()
-        .expect("cannot run scripts/kube-apiserver");
+        .expect("cannot run scripts/kubernetes");
     assert!(
         output.status.success(),
-        "scripts/kube-apiserver failed: {}",
+        "scripts/kubernetes failed: {}",
         String::from_utf8_lossy(&output.stderr)
     );
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
@@ -102,12 +107,53 @@ impl Cluster {
         if let Some(cluster) = shared.upgrade() {
             return cluster;
         }
-        let cluster = Arc::new(Self::start());
+        let cluster = Arc::new(Self::start("127.0.0.1"));
         *shared = Arc::downgrade(&cluster);
         cluster
     }
 
-    fn start() -> Self {
+    /// Starts a cluster with the controllers for pods, budgets and endpoints. The calling thread must be in its own
+    /// network namespace, whose pods then reach the cluster.
+    pub fn with_controllers() -> Arc<Self> {
+        let added = Command::new("ip")
+            .args(["address", "add", ADVERTISED, "dev", "lo"])
+            .status();
+        assert!(added.unwrap().success());
+        let mut cluster = Self::start(ADVERTISED);
+        let server = format!("https://{ADVERTISED}:{}", cluster.port);
+        let access = json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{
+                "name": "test",
+                "cluster": { "server": server, "certificate-authority": "certificates/apiserver.crt" },
+            }],
+            "users": [{ "name": "test", "user": { "token": ADMIN } }],
+            "contexts": [{ "name": "test", "context": { "cluster": "test", "user": "test" } }],
+            "current-context": "test",
+        });
+        fs::write(cluster.dir.path().join("access.json"), access.to_string()).unwrap();
+        let arguments = [
+            "--kubeconfig=access.json",
+            "--controllers=statefulset-controller,disruption-controller,endpointslice-controller",
+            "--leader-elect=false",
+            "--secure-port=0",
+        ];
+        let program = programs().join("kube-controller-manager");
+        cluster.controllers = Some(spawn(
+            &program,
+            cluster.dir.path(),
+            &arguments.map(str::to_owned),
+        ));
+        Arc::new(cluster)
+    }
+
+    /// Returns whether a controller creates the pods.
+    pub const fn has_controllers(&self) -> bool {
+        self.controllers.is_some()
+    }
+
+    fn start(host: &'static str) -> Self {
         let programs = programs();
         let dir = tempfile::tempdir().unwrap();
         let (client, peer, port) = (free_port(), free_port(), free_port());
@@ -141,8 +187,8 @@ impl Cluster {
             &[
                 format!("--etcd-servers={client}"),
                 format!("--secure-port={port}"),
-                "--bind-address=127.0.0.1".to_owned(),
-                "--advertise-address=192.0.2.1".to_owned(),
+                format!("--bind-address={host}"),
+                format!("--advertise-address={ADVERTISED}"),
                 "--endpoint-reconciler-type=none".to_owned(),
                 "--cert-dir=certificates".to_owned(),
                 "--authorization-mode=RBAC".to_owned(),
@@ -170,13 +216,15 @@ impl Cluster {
             .with_no_client_auth();
         let logs = dir.path().to_owned();
         let cluster = Self {
+            host,
             port,
+            controllers: None,
             authorities,
             tls: Arc::new(tls),
             namespaces: AtomicUsize::new(0),
             _api: api,
             _etcd: etcd,
-            _dir: dir,
+            dir,
         };
         until(deadline, &logs, || {
             let (code, _) = cluster.exchange("GET", "/readyz", ADMIN, None).ok()?;
@@ -219,10 +267,10 @@ impl Cluster {
         token: &str,
         body: Option<&Value>,
     ) -> std::io::Result<(u16, Value)> {
-        let name = ServerName::try_from("127.0.0.1").unwrap();
+        let name = ServerName::try_from(self.host).unwrap();
         let connection =
             ClientConnection::new(Arc::clone(&self.tls), name).map_err(std::io::Error::other)?;
-        let stream = TcpStream::connect(("127.0.0.1", self.port))?;
+        let stream = TcpStream::connect((self.host, self.port))?;
         stream.set_read_timeout(Some(ANSWER))?;
         let mut stream = StreamOwned::new(connection, stream);
         let body = body.map(Value::to_string).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! Labels and Services on a real Kubernetes API server with its etcd, which `scripts/kube-apiserver` builds.
+//! The charm on a real Kubernetes API server, which `scripts/kubernetes` installs.
 //!
-//! The tests create the pods and the `StatefulSet`, as Juju would. No containers run; where a test needs the processes
-//! of the pods, it starts them on this machine.
+//! The tests create the `StatefulSet` as Juju would. Those of labels and Services create the pods, too. Those of
+//! refreshes and drains leave that to the real controllers, and `nodes` runs the pods in `juju-local`.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,6 +15,8 @@ mod failover;
 #[allow(dead_code, reason = "each test program uses its part")]
 mod labels;
 mod namespace;
+mod nodes;
 mod permissions;
 mod proxy;
+mod routine;
 mod services;

@@ -64,14 +64,15 @@ impl Namespace {
         let path = format!("{rbac}/namespaces/{}/rolebindings", made.name);
         made.cluster.request_ok("POST", &path, Some(&binding));
         let labels = json!({ "app.kubernetes.io/name": APP });
-        let container = json!({ "name": "charm", "image": "charm" });
+        let container = json!({ "name": "valkey", "image": "valkey:first" });
         let set = json!({
             "metadata": { "name": APP },
             "spec": {
                 "replicas": 3,
+                "podManagementPolicy": "Parallel",
                 "serviceName": "valkey-endpoints",
                 "selector": { "matchLabels": labels },
-                "template": { "metadata": { "labels": labels }, "spec": { "containers": [container] } },
+                "template": { "metadata": { "labels": labels }, "spec": { "serviceAccountName": APP, "containers": [container] } },
             },
         });
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets", made.name);
@@ -80,8 +81,8 @@ impl Namespace {
             .as_str()
             .unwrap()
             .clone_into(&mut made.owner);
-        for number in 0..3 {
-            made.add_pod(number);
+        if !made.cluster.has_controllers() {
+            (0..3).for_each(|number| made.add_pod(number));
         }
         let token = made.token(None);
         made.set_token(&token);
@@ -135,8 +136,14 @@ impl Namespace {
         self.cluster.request_ok("PATCH", &path, Some(role));
     }
 
-    fn path(&self, rest: &str) -> String {
-        format!("/api/v1/namespaces/{}/{rest}", self.name)
+    pub fn path(&self, rest: &str) -> String {
+        let group = match rest.split(['/', '?']).next() {
+            Some("statefulsets") => "apis/apps/v1",
+            Some("poddisruptionbudgets") => "apis/policy/v1",
+            Some("endpointslices") => "apis/discovery.k8s.io/v1",
+            _ => "api/v1",
+        };
+        format!("/{group}/namespaces/{}/{rest}", self.name)
     }
 
     pub fn post(&self, kind: &str, object: &Value) -> Value {

@@ -25,6 +25,7 @@ fn check(namespace: &Namespace) -> [Value; 2] {
             spec["selector"],
             json!({ "application-name": APP, "role": role })
         );
+        assert_eq!(spec["publishNotReadyAddresses"], true);
         assert_eq!(spec["ports"].as_array().unwrap().len(), 2, "{spec}");
         for (index, name, port) in [(0, "valkey", 6379), (1, "valkey-tls", 6380)] {
             let found = &spec["ports"][index];
@@ -150,4 +151,23 @@ async fn a_service_of_another_owner_is_left_unchanged() {
     assert_eq!(report.foreign, foreign);
     assert_eq!(namespace.get("services/valkey-primary").unwrap(), before);
     assert!(namespace.get("services/valkey-replicas").is_some());
+}
+
+#[tokio::test]
+async fn services_stay_ours_if_juju_puts_its_name_on_them() {
+    let cluster = Cluster::shared();
+    let namespace = cluster.namespace();
+    namespace.trust(true);
+    assert!(settle(&namespace).await.is_right());
+    let labels = json!({ "labels": { "app.kubernetes.io/managed-by": "juju" } });
+    namespace.patch("services/valkey-replicas", &json!({ "metadata": labels }));
+    // As an earlier release has left it.
+    let spec = json!({ "publishNotReadyAddresses": false });
+    namespace.patch(
+        "services/valkey-primary",
+        &json!({ "metadata": labels, "spec": spec }),
+    );
+    let report = settle(&namespace).await;
+    assert!(report.is_right(), "{report}");
+    check(&namespace);
 }

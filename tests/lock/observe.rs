@@ -81,14 +81,7 @@ fn data(world: &World, id: Id, bag: &Bag, address: bool) -> UnitData {
         settings: (bag.settings > 0).then(|| bag.settings.to_string()),
         server_version: Some("8.0.1".to_owned()),
         sentinel: bag.written.then(|| format!("id{id}")),
-        last_change: None,
-        history: None,
-        storage: None,
-        foreign: None,
-        tls: false,
-        issued_by: None,
-        trusts: None,
-        uses_tls: false,
+        ..UnitData::default()
     }
 }
 
@@ -284,6 +277,7 @@ pub fn observation(world: &World, me: Id, hook: &Hook, mine: &Bag) -> Observatio
             sentinel_file: SentinelFile::default(),
             server_version: Some("8.0.1".to_owned()),
             sentinel_version: None,
+            program: None,
             sentinel_differs: false,
             sentinel_tls_differs: false,
             needs_more_databases: false,

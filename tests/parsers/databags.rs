@@ -216,6 +216,7 @@ fn unit_data() -> impl Strategy<Value = UnitData> {
                     issued_by,
                     trusts,
                     uses_tls,
+                    ..UnitData::default()
                 }
             },
         )

@@ -538,7 +538,7 @@ impl Upload {
         Ok(())
     }
 
-        /// Gives the upload up, and returns its id for [`Store::abort`].
+    /// Gives the upload up, and returns its id for [`Store::abort`].
     ///
     /// This waits for the part that is on its way, because a store may keep one that arrives during the abort.
     pub async fn abandon(mut self) -> String {

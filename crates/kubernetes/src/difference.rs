@@ -195,6 +195,7 @@ mod tests {
                         owner_references: vec![owner()],
                         ..Metadata::default()
                     },
+                    ..Pod::default()
                 }
             })
             .collect()
@@ -299,7 +300,7 @@ mod tests {
     #[test]
     fn services_are_created_and_repaired_but_foreign_ones_stay_unchanged() {
         type Edit = fn(&mut serde_json::Value);
-        let edits: [(&str, Edit, &str); 9] = [
+        let edits: [(&str, Edit, &str); 10] = [
             ("nothing", |_| {}, ""),
             (
                 "a selector",
@@ -340,9 +341,17 @@ mod tests {
                 "",
             ),
             (
-                "another's",
+                "with the name of Juju",
                 |it| {
                     it["metadata"]["labels"]["app.kubernetes.io/managed-by"] = "juju".into();
+                },
+                "",
+            ),
+            (
+                "of another Juju application",
+                |it| {
+                    it["metadata"]["labels"] =
+                        serde_json::json!({ "app.kubernetes.io/managed-by": "juju" });
                 },
                 "foreign",
             ),

@@ -5,17 +5,23 @@
 //! changes. Every unit that knows the primary removes the primary's label from all other pods before it labels the
 //! right one.
 //!
+//! A [`Session`] also reads and changes what protects the majority: the partition of the [`StatefulSet`], and the
+//! disruption [`Budget`].
+//!
 //! This crate does not depend on Juju or Valkey.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod access;
+mod budget;
 mod difference;
 mod error;
 mod former_names;
 pub mod limits;
 mod names;
 mod objects;
+mod own_pod;
 mod session;
+mod stateful_set;
 
 use std::fmt;
 
@@ -23,17 +29,21 @@ use tokio::time::timeout;
 use tracing::info;
 
 pub use access::Access;
+pub use budget::{Budget, Budgets};
 pub use difference::{Change, Wanted};
 pub use error::ApiError;
 pub use names::{application_of_unit, pod_of_host, pod_of_unit};
 pub use objects::PodRole;
+pub use own_pod::OwnPod;
+pub use session::Session;
+pub use stateful_set::{SetPod, StatefulSet};
+
 // Earlier releases used this name.
 #[doc(hidden)]
 pub use objects::PodRole as Role;
 
 use crate::limits::{API_KEEP_LIMIT, API_ROUNDS_MAX};
 use difference::{Difference, difference};
-use session::Session;
 
 /// What could not be corrected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

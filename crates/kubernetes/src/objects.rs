@@ -14,7 +14,7 @@ pub const APPLICATION_LABEL: &str = "application-name";
 pub const ROLE_LABEL: &str = "role";
 
 /// Kubernetes' recommended label for the manager of an object.
-const MANAGER_LABEL: &str = "app.kubernetes.io/managed-by";
+pub const MANAGER_LABEL: &str = "app.kubernetes.io/managed-by";
 
 /// Name of the charm as a manager. Kubernetes records it for every field that the charm writes.
 pub const MANAGER: &str = "valkey-operator";
@@ -61,6 +61,12 @@ pub struct Metadata {
     pub resource_version: String,
     /// Labels.
     pub labels: BTreeMap<String, String>,
+    /// Annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// Unique id of the object.
+    pub uid: String,
+    /// Rises with each change of the specification.
+    pub generation: u64,
     /// Owners. Kubernetes deletes the object with them.
     pub owner_references: Vec<Owner>,
     /// When the object will be deleted, if its deletion has been requested.
@@ -87,6 +93,28 @@ pub struct Owner {
 pub struct Pod {
     /// Metadata.
     pub metadata: Metadata,
+    /// Specification.
+    pub spec: PodSpec,
+}
+
+/// Specification of a pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PodSpec {
+    /// Its node, once it has one.
+    pub node_name: Option<String>,
+    /// Its containers.
+    pub containers: Vec<Container>,
+}
+
+/// A container of a pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Container {
+    /// Its name.
+    pub name: String,
+    /// Its image.
+    pub image: String,
 }
 
 impl Pod {
@@ -116,12 +144,13 @@ impl Pod {
     }
 }
 
-/// A list of pods.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Pods {
-    /// The pods.
-    pub items: Vec<Pod>,
+/// A list of objects.
+#[derive(Debug, Deserialize)]
+pub struct List<T> {
+    /// Metadata, with the version from which changes can be watched.
+    pub metadata: Metadata,
+    /// The objects.
+    pub items: Vec<T>,
 }
 
 /// A Service.
@@ -136,12 +165,14 @@ pub struct Service {
 
 /// Specification of a Service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct ServiceSpec {
     /// Labels of the selected pods.
     pub selector: BTreeMap<String, String>,
     /// Ports.
     pub ports: Vec<ServicePort>,
+    /// Whether it also leads to pods that are not ready.
+    pub publish_not_ready_addresses: bool,
 }
 
 /// A port of a Service.
@@ -163,7 +194,10 @@ impl Service {
     #[must_use]
     pub fn foreign(&self) -> Option<&str> {
         let manager = self.metadata.labels.get(MANAGER_LABEL)?.as_str();
-        (manager != MANAGER).then_some(manager)
+        // Some versions of Juju put their own name on everything that a charm writes.
+        let is_relabelled =
+            manager == "juju" && self.metadata.labels.contains_key(APPLICATION_LABEL);
+        (manager != MANAGER && !is_relabelled).then_some(manager)
     }
 
     /// Returns whether the Service selects the right pods and is deleted with the application.
@@ -174,7 +208,8 @@ impl Service {
             owners.any(|known| known.uid == owner.uid)
         });
         is_owned
-            && self.metadata.labels.get(MANAGER_LABEL).map(String::as_str) == Some(MANAGER)
+            && self.metadata.labels.contains_key(MANAGER_LABEL)
+            && self.spec.publish_not_ready_addresses
             && self.spec.selector == selector(application, role)
             && self.spec.ports == ports()
     }
@@ -211,6 +246,8 @@ pub fn service(application: &str, role: PodRole, owner: Option<&Owner>) -> Value
         "spec": {
             "selector": selector(application, role),
             "ports": ports(),
+            // A pod is also not ready while Juju's agent has trouble. Only the role decides who gets clients.
+            "publishNotReadyAddresses": true,
         },
     })
 }

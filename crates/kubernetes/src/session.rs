@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use http_connection::Connection;
 use hyper::{Method, Request, body::Bytes, header};
 use serde::de::DeserializeOwned;
@@ -22,14 +22,14 @@ use super::{
     access::Access,
     difference::{Actual, Change, Wanted},
     error::ApiError,
-    objects::{self, APPLICATION_LABEL, MANAGER, Pod, PodRole, Pods, Service},
+    objects::{self, APPLICATION_LABEL, List, MANAGER, Pod, PodRole, Service},
 };
 use crate::limits::{
     API_ANSWER_BYTES_MAX, API_CALL_TIMEOUT, API_CONNECT_TIMEOUT, API_REASON_LETTERS_MAX,
 };
 
 /// A connection to the API server.
-pub(super) struct Session {
+pub struct Session {
     connection: Connection<Full<Bytes>>,
     host: String,
     token: String,
@@ -45,7 +45,7 @@ impl Session {
     /// # Errors
     ///
     /// [`ApiError`] if the account is invalid or the API server is unreachable.
-    pub(super) async fn open(access: &Access) -> Result<Self, ApiError> {
+    pub async fn open(access: &Access) -> Result<Self, ApiError> {
         let (token, authorities, namespace) =
             tokio::try_join!(access.token(), access.authorities(), access.namespace())?;
         let tls = tls(&authorities)?;
@@ -89,7 +89,7 @@ impl Session {
     pub(super) async fn read(&mut self, wanted: &Wanted) -> Result<Actual, ApiError> {
         let application = segment(&wanted.application)?;
         let selected = format!("pods?labelSelector={APPLICATION_LABEL}%3D{application}");
-        let labelled: Pods = self.get("list the pods", &selected).await?;
+        let labelled: List<Pod> = self.get("list the pods", &selected).await?;
         let mut pods = labelled.items;
         let named = wanted.roles.keys().map(String::as_str);
         for name in named.chain([wanted.me.as_str()]) {
@@ -158,7 +158,11 @@ impl Session {
         }
     }
 
-    async fn get<T: DeserializeOwned>(&mut self, what: &str, path: &str) -> Result<T, ApiError> {
+    pub(super) async fn get<T: DeserializeOwned>(
+        &mut self,
+        what: &str,
+        path: &str,
+    ) -> Result<T, ApiError> {
         let body = self.call(what.to_owned(), Method::GET, path, None).await?;
         serde_json::from_slice(&body).map_err(|source| ApiError::Shape {
             what: what.to_owned(),
@@ -166,7 +170,7 @@ impl Session {
         })
     }
 
-    async fn find<T: DeserializeOwned>(
+    pub(super) async fn find<T: DeserializeOwned>(
         &mut self,
         kind: &str,
         name: &str,
@@ -179,22 +183,61 @@ impl Session {
         }
     }
 
-    async fn patch(&mut self, kind: &str, name: &str, fields: &Value) -> Result<(), ApiError> {
+    pub(super) async fn patch(
+        &mut self,
+        kind: &str,
+        name: &str,
+        fields: &Value,
+    ) -> Result<(), ApiError> {
         let what = format!("change {kind}/{name}");
         let path = format!("{kind}/{}?fieldManager={MANAGER}", segment(name)?);
         let body = Some((MERGE_PATCH, fields));
         self.call(what, Method::PATCH, &path, body).await.map(drop)
     }
 
-    /// Sends a request about an object in the pod's namespace.
-    async fn call(
+    /// Sends a request. `path` begins with the kind of the objects.
+    pub(super) async fn call(
         &mut self,
         what: String,
         method: Method,
         path: &str,
         body: Option<(&str, &Value)>,
     ) -> Result<Bytes, ApiError> {
-        let path = format!("/api/v1/namespaces/{}/{path}", segment(&self.namespace)?);
+        let request = self.request(method, path, body)?;
+        let Ok(answer) = within(API_CALL_TIMEOUT, self.exchange(what.clone(), request)).await
+        else {
+            return Err(ApiError::Timeout { what });
+        };
+        answer
+    }
+
+    /// Returns with the first change of the objects that `path` watches, or when the API server ends the request.
+    pub(super) async fn watch(&mut self, path: &str) -> Result<(), ApiError> {
+        let request = self.request(Method::GET, path, None)?;
+        let answer = self.connection.send(request).await.map_err(|source| {
+            let what = "watch for changes".to_owned();
+            ApiError::Broken { what, source }
+        })?;
+        // Whatever comes, the caller reads the objects again.
+        answer.into_body().frame().await;
+        Ok(())
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, &Value)>,
+    ) -> Result<Request<Full<Bytes>>, ApiError> {
+        let namespace = segment(&self.namespace)?;
+        let path = match path.split(['/', '?']).next() {
+            Some("nodes") => format!("/api/v1/{path}"),
+            Some("statefulsets") => format!("/apis/apps/v1/namespaces/{namespace}/{path}"),
+            Some("poddisruptionbudgets") => {
+                format!("/apis/policy/v1/namespaces/{namespace}/{path}")
+            }
+            _ => format!("/api/v1/namespaces/{namespace}/{path}"),
+        };
         let mut request = Request::builder()
             .method(method)
             .uri(path)
@@ -208,14 +251,9 @@ impl Session {
             bytes = Bytes::from(value.to_string());
         }
         // This can only fail if the token has characters that are invalid in a header.
-        let request = request
+        request
             .body(Full::new(bytes))
-            .map_err(|_| ApiError::Unusable("its token is invalid".to_owned()))?;
-        let Ok(answer) = within(API_CALL_TIMEOUT, self.exchange(what.clone(), request)).await
-        else {
-            return Err(ApiError::Timeout { what });
-        };
-        answer
+            .map_err(|_| ApiError::Unusable("its token is invalid".to_owned()))
     }
 
     async fn exchange(
@@ -281,7 +319,7 @@ fn tls(authorities: &str) -> Result<Arc<ClientConfig>, ApiError> {
 }
 
 /// Validates an object name that becomes part of a URL path.
-fn segment(name: &str) -> Result<&str, ApiError> {
+pub(super) fn segment(name: &str) -> Result<&str, ApiError> {
     let allowed = |letter: u8| {
         letter.is_ascii_lowercase() || letter.is_ascii_digit() || matches!(letter, b'-' | b'.')
     };

@@ -207,14 +207,7 @@ pub fn seen(text: &str) -> Observation {
                 .then(|| if flag("old") { "old" } else { "new" }.to_owned()),
             server_version: Some(kind.version()),
             sentinel: Some(format!("id{}", kind.number)),
-            last_change: None,
-            history: None,
-            storage: None,
-            foreign: None,
-            tls: false,
-            issued_by: None,
-            trusts: None,
-            uses_tls: false,
+            ..UnitData::default()
         };
         units.insert(
             unit(kind.number),
@@ -277,6 +270,7 @@ pub fn seen(text: &str) -> Observation {
         storage: Storage::Ready,
         local: Local {
             outdated_data: false,
+            program: None,
             address: host(me),
             server: if mine.server_stopped {
                 Process::Stopped

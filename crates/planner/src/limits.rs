@@ -143,3 +143,13 @@ pub const STARTS_WITHOUT_PAUSE: u32 = 3;
 
 /// How long it waits. Nothing announces that the machine has more free memory.
 pub const START_PAUSE: Duration = Duration::from_secs(30);
+
+/// How long the disruption budget may keep every pod from being evicted. Hosted clusters wait an hour, too.
+pub const DRAIN_PATIENCE: Duration = Duration::from_secs(3600);
+
+/// How long a member may be unable to take over before its pod is not ready. A switchover takes less.
+pub const UNREADY_AFTER: Duration = Duration::from_secs(5);
+
+/// How long a pod that sees no primary holds a rolling update by not being ready. Far longer than a failover, or than
+/// the cluster's resolver needs to know a new pod.
+pub const NO_PRIMARY_PATIENCE: Duration = Duration::from_secs(300);

@@ -103,6 +103,9 @@ pub struct Settings {
     /// Number of databases.
     #[serde(default)]
     pub databases: Option<u32>,
+    /// After which units a refresh pauses.
+    #[serde(default)]
+    pub pause: crate::pause::Pause,
 }
 
 /// Whether the passwords of the internal users are available.
@@ -172,6 +175,9 @@ pub struct Local {
     pub sentinel_file: SentinelFile,
     /// Installed version of valkey-server, if there is one. The running server may have another version.
     pub server_version: Option<String>,
+    /// Digest of the installed valkey-server, on a machine.
+    #[serde(default)]
+    pub program: Option<String>,
     /// Version of the running Sentinel, if known.
     pub sentinel_version: Option<String>,
     /// Whether a restart would change the running Sentinel: another build of its program, or other permissions and
@@ -207,6 +213,7 @@ impl Local {
                 epoch: 0,
             },
             server_version: None,
+            program: None,
             sentinel_version: None,
             sentinel_differs: false,
             sentinel_tls_differs: false,

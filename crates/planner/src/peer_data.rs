@@ -210,6 +210,46 @@ pub struct UnitData {
     /// Whether its server or Sentinel connects to other members with TLS.
     #[serde(default)]
     pub uses_tls: bool,
+    /// The build of Valkey that its server runs, on a machine.
+    #[serde(default)]
+    pub program: Option<Program>,
+    /// The last order that a person gave on this unit to go on with a refresh.
+    #[serde(default)]
+    pub resumed: Option<Resumed>,
+    /// Where it runs.
+    #[serde(default)]
+    pub place: Place,
+}
+
+/// A build of Valkey on a unit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Program {
+    /// Digest of its file.
+    #[serde(deserialize_with = "word")]
+    pub id: String,
+    /// Number of the refresh that brought it. Each refresh has a higher one, also the way back.
+    #[serde(deserialize_with = "count")]
+    pub number: u64,
+}
+
+/// A person's order to go on with a refresh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resumed {
+    /// Number of the refresh.
+    pub number: u64,
+    /// Whether the unit restarts even if others are missing.
+    pub forced: bool,
+}
+
+/// What a unit may lose together with others, as far as it is known.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// The node of its pod, or the machine that it or its container runs on.
+    #[serde(default, deserialize_with = "optional_word")]
+    pub node: Option<String>,
+    /// Its availability zone.
+    #[serde(default, deserialize_with = "optional_word")]
+    pub zone: Option<String>,
 }
 
 /// Membership state of a unit, as the unit itself claims.
@@ -477,6 +517,9 @@ impl UnitData {
             issued_by: reader.json("issued-by"),
             trusts: reader.text("trusts"),
             uses_tls: reader.json("uses-tls").unwrap_or_default(),
+            program: reader.json("program"),
+            resumed: reader.json("refresh-resumed"),
+            place: reader.json("place").unwrap_or_default(),
         };
         (data, reader.malformed)
     }
@@ -500,6 +543,9 @@ impl UnitData {
             issued_by,
             trusts,
             uses_tls,
+            program,
+            resumed,
+            place,
         } = self;
         let mut bag = Databag::new();
         put_text(&mut bag, "address", address.as_deref());
@@ -517,6 +563,13 @@ impl UnitData {
         put_json(&mut bag, "issued-by", issued_by.as_ref());
         put_text(&mut bag, "trusts", trusts.as_deref());
         put_json(&mut bag, "uses-tls", uses_tls.then_some(uses_tls));
+        put_json(&mut bag, "program", program.as_ref());
+        put_json(&mut bag, "refresh-resumed", resumed.as_ref());
+        put_json(
+            &mut bag,
+            "place",
+            Some(place).filter(|it| **it != Place::default()),
+        );
         bag
     }
 }
@@ -612,6 +665,18 @@ mod tests {
             issued_by: Some("-----BEGIN CERTIFICATE-----\n".to_owned()),
             trusts: Some("ab".to_owned()),
             uses_tls: true,
+            program: Some(Program {
+                id: "ab".to_owned(),
+                number: 2,
+            }),
+            resumed: Some(Resumed {
+                number: 3,
+                forced: true,
+            }),
+            place: Place {
+                node: None,
+                zone: Some("a".to_owned()),
+            },
             ..UnitData::default()
         };
         assert_eq!(UnitData::from_databag(&unit.to_databag()), (unit, vec![]));

@@ -117,6 +117,8 @@ pub enum Reason {
         /// The highest database with keys, if that is one of them.
         with_keys: Option<u32>,
     },
+    /// A refresh waits until a person resumes it on this unit.
+    Paused(UnitName),
     /// The application has less redundancy than it should.
     Degraded(String),
     /// This unit is leaving the application.
@@ -140,6 +142,7 @@ impl Reason {
             | Self::DataLeftBehind(_)
             | Self::DiskTrouble(_)
             | Self::HidesData { .. }
+            | Self::Paused(_)
             | Self::Detached => Severity::Blocked,
             Self::NoStorage
             | Self::NoPeerRelation
@@ -324,6 +327,10 @@ impl fmt::Display for Reason {
             Self::HidesData { wanted, with_keys: None } => write!(
                 f,
                 "cannot use option databases={wanted}: clients write to a higher database; raise the option"
+            ),
+            Self::Paused(unit) => write!(
+                f,
+                "refresh paused: check the refreshed units, then `juju run {unit} resume-refresh`"
             ),
             Self::Degraded(what) => f.write_str(what),
             Self::Leaving => f.write_str("leaving"),

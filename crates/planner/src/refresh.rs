@@ -97,10 +97,10 @@ pub fn pending(seen: &Observation, server: &Server) -> Option<Work> {
     let found = seen.local.server_version.as_deref();
     let standing = self::standing(server.version.as_deref(), found);
     // Any restart would start the older version.
-    if standing == Standing::Newer {
+    if standing == Standing::Newer && !can_go_back(seen) {
         return None;
     }
-    if standing == Standing::Outdated {
+    if standing != Standing::Same {
         return Some(Work::Version);
     }
     // The digest is missing if the hook that started the server was interrupted. Without a restart, the unit would
@@ -125,10 +125,24 @@ pub fn downgrade(seen: &Observation) -> Option<Reason> {
     let runs = seen.version_of(&seen.me)?;
     let found = seen.local.server_version.as_deref()?;
     let concerned = seen.local.server == Process::Running || seen.local.has_data;
-    (concerned && standing(Some(runs), Some(found)) == Standing::Newer).then(|| Reason::Downgrade {
+    let is_refused = standing(Some(runs), Some(found)) == Standing::Newer && !can_go_back(seen);
+    (concerned && is_refused).then(|| Reason::Downgrade {
         runs: runs.to_owned(),
         found: found.to_owned(),
     })
+}
+
+/// Returns whether this unit can do without its files, because the installed version can copy the primary's data.
+fn can_go_back(seen: &Observation) -> bool {
+    let primary = seen.primary().filter(|primary| *primary != seen.me);
+    let version = primary.and_then(|primary| seen.server(&primary)?.version.as_deref());
+    can_copy(seen.local.server_version.as_deref(), version)
+}
+
+/// Returns whether a server of the `installed` version can certainly read the data of a `primary` of that version.
+#[must_use]
+pub fn can_copy(installed: Option<&str>, primary: Option<&str>) -> bool {
+    primary.is_some() && !older(installed, primary)
 }
 
 /// Returns why a restart of this unit's server would cost redundancy or writes now, if it would.

@@ -282,6 +282,17 @@ fn an_older_version_never_replaces_a_newer_one() {
             "me=1 restart=1 0:Pn 1:Rns",
             &format!("act: release the rolling-ops lock; wait: {refused}"),
         ),
+        // The older version can copy the data of a primary that has not been upgraded.
+        (
+            "me=1 0:P 1:Rn",
+            "act: request the rolling-ops lock to restart",
+        ),
+        (
+            "me=1 0:P 1:Rns",
+            "act: start the server as a replica of 10.0.0.0",
+        ),
+        ("me=1 0:X 1:Rns", &format!("wait: {refused}")),
+        ("me=0 voter=9.1.2 0:Pn 1:R", &format!("wait: {refused}")),
         // Without data, there is nothing that the older version could not read.
         ("me=1 lock=1 0:Pn 1:N", "act: take the membership lease"),
     ]);

@@ -177,6 +177,10 @@ impl Model {
             "substrate=kubernetes",
             &format!("pebble={}", crate::programs::pebble().display()),
             "pebble-poll-seconds=1",
+            &format!(
+                "pebble-layers={}",
+                crate::programs::repository().join("image/layers").display()
+            ),
         ]);
         model
     }

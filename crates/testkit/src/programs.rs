@@ -137,6 +137,16 @@ pub fn pebble() -> PathBuf {
     fetched("PEBBLE_PROGRAM", "pebble/pebble", "pebble")
 }
 
+/// Returns the path of the Pebble of the oldest Juju that the charm supports.
+///
+/// # Panics
+///
+/// If it was not built. A test that needs it must not pass without it.
+#[must_use]
+pub fn oldest_pebble() -> PathBuf {
+    present(target().join("pebble-oldest/pebble"), "pebble --oldest")
+}
+
 /// Returns the archive for machines of a released commit.
 ///
 /// # Panics

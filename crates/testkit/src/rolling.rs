@@ -8,7 +8,7 @@ use std::{
     process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use super::{
@@ -143,15 +143,16 @@ fn watch(model: &Model, done: &AtomicBool) -> Story {
     let mut wires: BTreeMap<String, Wire> = BTreeMap::new();
     let mut last: BTreeMap<String, ServerState> = BTreeMap::new();
     let mut story = Story::default();
-    let mut moved = false;
+    let (mut moved, mut listed) = (false, Instant::now());
     loop {
         // Query the servers once more at the end, when they have settled.
         let ends = done.load(Ordering::Relaxed);
         let mut down = Vec::new();
-        if moved || model.are_pods() && units.len() < last.len() {
+        if (moved || model.are_pods() && units.len() < last.len())
+            && (ends || listed.elapsed() >= POLL * 10)
+        {
             // A pod that is created again gets another address, and has none until then.
-            units = model.units();
-            moved = false;
+            (units, moved, listed) = (model.units(), false, Instant::now());
         }
         for unit in &units {
             let wire = match wires.remove(&unit.name) {

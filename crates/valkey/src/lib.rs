@@ -46,7 +46,7 @@ pub use encryption::encrypt;
 pub use endpoint::Endpoint;
 pub use error::ValkeyError;
 pub use sentinel::SentinelClient;
-pub use sentinel_view::{PrimaryView, ReplicaView, SentinelPeer};
+pub use sentinel_view::{Flags, PrimaryView, ReplicaView, SentinelPeer};
 pub use server::ServerClient;
 pub use server_info::{Role, ServerInfo};
 pub use users_secret::UsersSecret;

@@ -19,6 +19,9 @@ pub const LOG_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// How much of the end of a log an error message shows, in bytes. The last few lines say why a process ended.
 pub const LOG_TAIL_BYTES: u64 = 1024;
 
+/// How much of a service's log one hook copies into Juju's log: some hundred lines.
+pub const LOG_FORWARD_BYTES_MAX: u64 = 32 * 1024;
+
 /// Largest file that is read completely, in bytes. Configurations and documents are far smaller.
 pub const FILE_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 

@@ -3,9 +3,9 @@
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use super::files::open_append;
+use super::files::{self, open_append};
 use super::{WorkloadError, beneath};
-use crate::limits::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
+use crate::limits::{LOG_BYTES_MAX, LOG_FORWARD_BYTES_MAX, LOG_TAIL_BYTES};
 
 /// Rotates a log file that exceeds its bound.
 ///
@@ -59,6 +59,38 @@ pub(super) fn end(path: &Path, offset: u64, bytes_max: u64) -> String {
     };
     let bytes = read().unwrap_or_default();
     one_line(&String::from_utf8_lossy(&bytes))
+}
+
+/// Returns the whole lines that a log has gained since the last call, at most the last [`LOG_FORWARD_BYTES_MAX`].
+pub(super) fn unread(path: &Path) -> Result<String, WorkloadError> {
+    let cursor = path.with_extension("read");
+    let known = files::read(&cursor)?.and_then(|it| String::from_utf8(it).ok()?.parse().ok());
+    let read = || -> io::Result<(u64, Vec<u8>)> {
+        let mut file = beneath::open(path)?;
+        let length = file.metadata()?.len();
+        // The log may have been rotated since.
+        let known: u64 = known.filter(|known| *known <= length).unwrap_or(0);
+        let start = known.max(length.saturating_sub(LOG_FORWARD_BYTES_MAX));
+        file.seek(SeekFrom::Start(start))?;
+        let mut bytes = Vec::new();
+        file.take(LOG_FORWARD_BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok((start, bytes))
+    };
+    let (start, mut bytes) = match read() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
+        other => other.map_err(WorkloadError::file("read", path))?,
+    };
+    bytes.truncate(
+        bytes
+            .iter()
+            .rposition(|it| *it == b'\n')
+            .map_or(0, |last| last + 1),
+    );
+    let end = start + bytes.len() as u64;
+    if known != Some(end) {
+        files::write_atomic(&cursor, end.to_string().as_bytes(), 0o600)?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Joins the non-empty lines of a text with ` | `.

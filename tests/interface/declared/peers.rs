@@ -94,6 +94,8 @@ fn peer_databags_are_written_as_they_are_read() {
         &json!({
             "state": "member", "turn": {"number": 4, "wants": "start", "asked_at": 5}, "position": position(),
             "tls": true, "issued-by": "a", "uses-tls": true,
+            "program": {"id": "a", "number": 1}, "refresh-resumed": {"number": 1, "forced": true},
+            "place": {"node": "a", "zone": "b"},
         }),
     );
     let (data, malformed) = UnitData::from_databag(&unit);

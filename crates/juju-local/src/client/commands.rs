@@ -514,9 +514,14 @@ pub fn handle(model: &Model, given: arguments::Handle) -> Done {
         Given::AgentRestart { unit } => api::Handle::AgentRestart(unit),
         Given::CrashEngine => return crash_engine(model),
     };
+    let form = if matches!(handle, api::Handle::Pods) {
+        Document::Json
+    } else {
+        Document::Yaml
+    };
     // Settings may be changed before the first deployment.
     if let Response::Value(value) = model.ask_or_begin(&Request::Handle(handle))? {
-        output::document(&value, Document::Yaml)?;
+        output::document(&value, form)?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -76,7 +76,11 @@ fn live(engine: &Arc<Engine>, name: &str) {
             }
             continue;
         }
-        if state.delayed.get(name).is_some_and(|it| Instant::now() < *it) {
+        if state
+            .delayed
+            .get(name)
+            .is_some_and(|it| Instant::now() < *it)
+        {
             drop(engine.wait(state, TICK));
             continue;
         }

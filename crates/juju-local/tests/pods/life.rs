@@ -114,7 +114,12 @@ fn a_new_pod_is_ready_before_its_charm_has_run() {
 #[test]
 fn a_pod_is_not_ready_from_a_reconnect_of_its_agent_until_start_has_run() {
     let pods = Pods::deployed("3.6", 1);
-    pods.ok(&["handle", "setting", "retry-seconds=0.2", "retry-max-seconds=0.2"]);
+    pods.ok(&[
+        "handle",
+        "setting",
+        "retry-seconds=0.2",
+        "retry-max-seconds=0.2",
+    ]);
     pods.on("all", "start", "false");
     let before = pods.trace("app/0").len();
     pods.ok(&["handle", "agent-restart", "app/0"]);

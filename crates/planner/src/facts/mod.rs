@@ -44,6 +44,12 @@ static NO_UNIT: Unit = Unit {
         issued_by: None,
         trusts: None,
         uses_tls: false,
+        program: None,
+        resumed: None,
+        place: crate::peer_data::Place {
+            node: None,
+            zone: None,
+        },
     },
     dying: false,
 };

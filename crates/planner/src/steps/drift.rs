@@ -8,6 +8,7 @@ use crate::{
     names::UnitName,
     numbers::{min_replicas_to_write, sentinel_quorum},
     observation::{Known, Monitor, Observation, Role, Server, Unit},
+    pause,
     peer_data::UnitState,
     reason::Reason,
     refresh, starting,
@@ -52,6 +53,7 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
             trouble.map(|trouble| Plan::Wait(Reason::DiskTrouble(trouble)))
         })
         .or_else(|| starting::hidden_data(seen).map(Plan::Wait))
+        .or_else(|| pause::paused(seen).map(|unit| Plan::Wait(Reason::Paused(unit))))
         .unwrap_or(Plan::Done)
 }
 

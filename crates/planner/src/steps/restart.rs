@@ -8,6 +8,7 @@ use crate::{
     names::UnitName,
     numbers::min_replicas_to_write,
     observation::{Lease, Observation, Role, Server},
+    pause,
     peer_data::LockPurpose,
     reason::Reason,
     refresh::{Standing, Work, obstacle_by_others, older, pending, sentinel_is_outdated, standing},
@@ -24,7 +25,13 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Option<Plan> {
         let why = "no restart is needed anymore";
         return requested.then(|| Plan::act(locks::release(seen), why));
     };
-    let obstacle = obstacle_by_others(seen).or_else(|| {
+    if let Some(unit) = pause::paused(seen) {
+        // A pause may last for days, so the rest of the drift correction goes on.
+        let has_locks = !locks::release(seen).is_empty();
+        return has_locks.then(|| locks::wait_without_locks(seen, Reason::Paused(unit)));
+    }
+    let missing = obstacle_by_others(seen).filter(|_| !pause::is_forced(seen));
+    let obstacle = missing.or_else(|| {
         // Without its source, the copy would start again.
         let is_source = server.role == Role::Primary && work != Work::Sentinel;
         let receives = |unit: &UnitName| {

@@ -23,6 +23,7 @@ pub use clients::{
 };
 pub use options::{
     EvictionPolicy, InvalidOption, LogLevel, MemoryLimit, Options, Persistence, max_lag_seconds,
+    option_text,
 };
 pub use sentinel::{
     SentinelSettings, SentinelTls, epoch_lines, is_sentinels_own, without_passwords,

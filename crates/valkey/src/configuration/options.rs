@@ -164,6 +164,18 @@ const fn seconds(duration: Duration) -> u64 {
     duration.as_secs()
 }
 
+/// Parses a text option that does not concern Valkey as the others are parsed; `None` if it is not set.
+///
+/// # Errors
+///
+/// [`InvalidOption`], whose text is meant for a status message.
+pub fn option_text<T: FromStr<Err = String>>(
+    config: &Map<String, Value>,
+    name: &'static str,
+) -> Result<Option<T>, InvalidOption> {
+    Reader(config).text(name)
+}
+
 struct Reader<'a>(&'a Map<String, Value>);
 
 impl Reader<'_> {

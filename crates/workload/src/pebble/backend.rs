@@ -15,6 +15,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -29,6 +30,7 @@ use crate::limits::{
 use crate::owner::{self, Owner};
 use crate::process::ended_at_once;
 use crate::server::{self, SERVER_VARIABLE, ServerBinary};
+use crate::systemd::Said;
 use crate::{
     Backend, Launch, Layout, ProcessWorkload, Running, Service, ServiceStatus, Signal, Stop,
     Stopped, WorkloadError, files, logs, memory,
@@ -44,7 +46,7 @@ pub const IMAGE_USER: u32 = 584_792;
 const CONTAINERS: &str = "/charm/containers";
 
 /// Label of the charm's layer in the plan.
-const LABEL: &str = "valkey-operator";
+pub(super) const LABEL: &str = "valkey-operator";
 
 /// Runs server and Sentinel through Pebble, and the watcher as a process of this container.
 #[derive(Debug, Clone)]
@@ -149,6 +151,41 @@ impl PebbleWorkload {
     /// [`WorkloadError::File`] if the marker file cannot be removed.
     pub async fn let_pod_end(&self) -> Result<(), WorkloadError> {
         self.remove(&self.layout().pod_waits()).await
+    }
+
+    /// Returns whether Kubernetes has begun to end the pod. Juju's hook `stop` may come much later.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        super::grace::is_ending(self.client.socket())
+    }
+
+    /// Waits up to `limit` until no other process prepares the end of the pod, and keeps others from doing so while
+    /// the result exists. Returns `None` if that fails, or if the time is up.
+    pub async fn lock_end(&self, limit: Duration) -> Option<std::fs::File> {
+        let file = files::open_append(&self.layout().run().join("pod-end.lock")).ok()?;
+        let deadline = Instant::now() + limit;
+        while flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+            if Instant::now() >= deadline {
+                return None;
+            }
+            sleep(SERVICE_POLL).await;
+        }
+        Some(file)
+    }
+
+    /// Returns the lines that the charm's own services have logged since the last call. They have no other way out of
+    /// the pod.
+    ///
+    /// # Errors
+    ///
+    /// [`WorkloadError::File`] if a file cannot be used.
+    pub fn new_service_logs(&self) -> Result<Vec<Said>, WorkloadError> {
+        let mut said = Vec::new();
+        for service in [Service::Watch, Service::Backup] {
+            let text = logs::unread(&self.layout().log(service))?;
+            said.extend(text.lines().filter_map(Said::of_file));
+        }
+        Ok(said)
     }
 
     /// Returns the error for a service that does not run after its start.
@@ -268,6 +305,9 @@ impl Backend for PebbleWorkload {
         let mark = self.layout().pod_waits();
         if service == Service::Server {
             self.write(&mark, b"", 0o600).await?;
+        }
+        if launch.serves.is_some() {
+            self.hold_readiness().await?;
         }
         let since = Timestamp::now();
         self.client

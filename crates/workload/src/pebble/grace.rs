@@ -18,13 +18,32 @@ use crate::{Launch, Service};
 /// Name of the service in the plan.
 pub(super) const NAME: &str = "grace";
 
-/// Waits for SIGTERM, then until the file `$1` is gone, for at most `$2` tenths of a second.
+/// Waits for SIGTERM and announces it in a file next to Pebble's socket, which the charm's container sees. Then waits
+/// until the file `$1` is gone, for at most `$2` tenths of a second.
 ///
 /// Pebble signals the whole process group, which also ends the long `sleep`.
 const SCRIPT: &str = "trap 'asked=1' TERM; \
     until [ \"$asked\" ]; do sleep 86400 & wait; done; \
+    [ \"$PEBBLE_SOCKET\" ] && echo >\"$PEBBLE_SOCKET.ending\"; \
     left=$2; \
     while [ -e \"$1\" ] && [ \"$left\" -gt 0 ]; do sleep 0.1; left=$((left - 1)); done";
+
+/// Returns whether the Pebble that listens on `socket` has been told to end.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "only times are read, and no link is followed"
+)]
+pub(super) fn is_ending(socket: &Path) -> bool {
+    let mut announcement = socket.as_os_str().to_owned();
+    announcement.push(".ending");
+    let made = |path: &Path| {
+        std::fs::symlink_metadata(path)
+            .and_then(|it| it.modified())
+            .ok()
+    };
+    // The file outlasts a restart of the container, which makes a new socket.
+    made(announcement.as_ref()).is_some_and(|at| made(socket).is_none_or(|started| at >= started))
+}
 
 /// Returns the service. It waits until the file `mark` is gone.
 pub(super) fn service(mark: &Path) -> Result<ServiceSpec, PebbleError> {

@@ -130,7 +130,8 @@ pub struct CheckSpec {
     /// Its purpose; without one, only the charm is notified.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
-    /// Whether it starts automatically.
+    /// Whether it starts automatically. That is the default, and Pebble before 1.19 refuses the field.
+    #[serde(skip_serializing_if = "is_enabled")]
     pub startup: Startup,
     /// Time between two runs.
     #[serde(serialize_with = "go_duration")]
@@ -162,6 +163,14 @@ pub enum Probe {
         /// The command, in the form of [`ServiceSpec::command`].
         command: String,
     },
+}
+
+#[allow(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_enabled(startup: &Startup) -> bool {
+    *startup == Startup::Enabled
 }
 
 /// Formats a duration for Pebble.

@@ -13,6 +13,7 @@ mod grace;
 mod layer;
 mod log_targets;
 mod plan;
+mod readiness;
 mod transport;
 mod words;
 

@@ -31,7 +31,23 @@ impl Said {
     /// Parses a line of `journalctl --output=short-iso --no-hostname`; `None` if it continues another line.
     fn parse(line: &str) -> Option<Self> {
         let (head, said) = line.split_once("]: ")?;
-        let at = head.split(' ').next().filter(|at| !at.is_empty())?;
+        Self::of(head.split(' ').next()?, said)
+    }
+
+    /// Parses a line of a service's log file, which begins with its time.
+    pub(crate) fn of_file(line: &str) -> Option<Self> {
+        let (at, said) = line.split_once(' ')?;
+        match at.parse::<jiff::Timestamp>() {
+            Ok(_) => Self::of(at, said),
+            // The last words of a process that failed.
+            Err(_) => Self::of("unknown", line),
+        }
+    }
+
+    fn of(at: &str, said: &str) -> Option<Self> {
+        if at.is_empty() {
+            return None;
+        }
         let said = said.trim();
         let (level, rest) = said.split_once(' ').unwrap_or((said, ""));
         let (warning, text) = match level {

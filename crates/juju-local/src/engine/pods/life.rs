@@ -1,6 +1,5 @@
 //! Creates, evicts and replaces pods.
 
-
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -135,7 +134,12 @@ fn forget(state: &mut State, name: &str) {
 /// # Errors
 ///
 /// If a unit does not exist, or a pod cannot be ended or created. The message names all of them.
-pub fn evict(engine: &Arc<Engine>, names: &[String], grace: bool, returns: bool) -> Result<(), String> {
+pub fn evict(
+    engine: &Arc<Engine>,
+    names: &[String],
+    grace: bool,
+    returns: bool,
+) -> Result<(), String> {
     for name in names {
         pod_of(engine, name).map_err(|error| format!("{error:#}"))?;
     }
@@ -200,7 +204,11 @@ fn end(engine: &Arc<Engine>, name: &str, grace: bool) -> Result<()> {
 
 /// Ends the hook that a unit runs, as the SIGTERM for its agent does. The agent runs it again.
 fn interrupt_hook(state: &State, name: &str) {
-    let flight = state.model.units.get(name).and_then(|it| it.local.flight.as_ref());
+    let flight = state
+        .model
+        .units
+        .get(name)
+        .and_then(|it| it.local.flight.as_ref());
     if let Some((pid, since)) = flight.and_then(|flight| flight.process)
         && processes::started(pid) == Some(since)
     {
@@ -238,7 +246,11 @@ fn wait_for_stop(engine: &Engine, name: &str, until: Instant) {
             return;
         };
         let runs = unit.agent.current == "executing";
-        let failed = unit.local.flight.as_ref().is_some_and(|it| it.step == Step::Pending);
+        let failed = unit
+            .local
+            .flight
+            .as_ref()
+            .is_some_and(|it| it.step == Step::Pending);
         let stopped = unit.local.stopped || !unit.local.started || failed;
         if !runs && stopped && unit.life == Life::Alive {
             return;

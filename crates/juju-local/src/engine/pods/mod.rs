@@ -124,7 +124,11 @@ pub fn check(model: &Model, settings: &mut Settings) -> Result<()> {
     };
     check_program(&pebble)?;
     settings.pebble = Some(pebble);
-    let shown = settings.host_paths.iter().chain(&settings.service_account).chain(&settings.pebble_layers);
+    let shown = settings
+        .host_paths
+        .iter()
+        .chain(&settings.service_account)
+        .chain(&settings.pebble_layers);
     for path in shown {
         ensure!(
             path.is_absolute() && path.is_dir(),

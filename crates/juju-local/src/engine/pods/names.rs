@@ -45,7 +45,10 @@ pub fn answer(engine: &Arc<Engine>, bridge: Bridge) -> Result<()> {
                     continue;
                 }
                 let delay = state.model.settings.names_delay_seconds.clamp(0.0, 60.0);
-                (reply(&state.model, question.get(..size).unwrap_or_default()), Duration::try_from_secs_f64(delay).unwrap_or_default())
+                (
+                    reply(&state.model, question.get(..size).unwrap_or_default()),
+                    Duration::try_from_secs_f64(delay).unwrap_or_default(),
+                )
             };
             let Some(reply) = reply else { continue };
             if delay.is_zero() {

@@ -141,7 +141,7 @@ impl Pod {
             containers,
             host_paths: model.settings.host_paths.clone(),
             service_account: model.settings.service_account.clone(),
- layers: model.settings.pebble_layers.clone(),
+            layers: model.settings.pebble_layers.clone(),
             environment: super::service_environment(model),
         })
     }

@@ -18,7 +18,10 @@ pub fn why_unready(engine: &Engine, name: &str) -> Option<String> {
         let Some(unit) = unit.filter(|it| it.state == Machine::Up && it.address.is_some()) else {
             return Some("it does not run".to_owned());
         };
-        let unchecked = state.unchecked.get(name).is_some_and(|it| Instant::now() < *it);
+        let unchecked = state
+            .unchecked
+            .get(name)
+            .is_some_and(|it| Instant::now() < *it);
         if !unchecked && (unit.local.rebooted || !unit.local.started) {
             return Some("its agent has not run `start`".to_owned());
         }
