@@ -107,6 +107,9 @@ pub const PEBBLE_ANSWER_MAX: u64 = 16 * 1024 * 1024;
 /// How long the agent of a new pod counts as ready without having run: Juju's check has to fail three times, every 10 s.
 pub const AGENT_UNCHECKED: Duration = Duration::from_secs(30);
 
+/// Time from the start of a container to its first probe: the period of Juju's startup probe.
+pub const FIRST_PROBE: Duration = Duration::from_secs(1);
+
 /// Longest until a pod of a rolling refresh is ready before the refresh stops there.
 pub const POD_READY_TIMEOUT: Duration = Duration::from_secs(600);
 

@@ -22,7 +22,7 @@ pub(super) const NAME: &str = "grace";
 /// until the file `$1` is gone, for at most `$2` tenths of a second.
 ///
 /// Pebble signals the whole process group, which also ends the long `sleep`.
-const SCRIPT: &str = "trap 'asked=1' TERM; \
+const SCRIPT: &str = "trap 'asked=1' TERM; echo waiting for the end of the pod; \
     until [ \"$asked\" ]; do sleep 86400 & wait; done; \
     [ \"$PEBBLE_SOCKET\" ] && echo >\"$PEBBLE_SOCKET.ending\"; \
     left=$2; \

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use workload::limits::{KILL_WAIT, POD_GRACE_LIMIT};
-use workload::pebble::Current;
 use workload::{
     Backend as _, Kind, Launch, Layout, PebbleWorkload, Running, Service, ServiceStatus, Signal,
     Stop, Stopped, Workload, WorkloadError,
@@ -261,13 +260,19 @@ async fn the_end_of_a_pod_waits_for_the_charm() {
         marks.push(told);
     }
     until("it is there to wait", async || {
-        let found = unit.daemon.client.services(&["grace"]).await.unwrap();
-        found
-            .first()
-            .is_some_and(|one| one.current == Current::Active)
+        // Pebble calls it active before the shell has set its trap.
+        !unit
+            .daemon
+            .client
+            .logs("grace", 1)
+            .await
+            .unwrap()
+            .is_empty()
     })
     .await;
+    assert!(!unit.workload.is_ending());
     unit.daemon.ask_to_end();
+    until("the charm can tell", async || unit.workload.is_ending()).await;
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(1) {
         assert!(
@@ -405,7 +410,11 @@ async fn a_pod_is_ready_while_a_real_server_and_sentinel_run() {
             .await;
         }
         let client = &unit.daemon.client;
-        assert_eq!(client.checks(&[]).await.unwrap().len(), 1);
+        until("the pod waits for the charm", async || {
+            !client.health(None, &[]).await.unwrap()
+        })
+        .await;
+        unit.workload.set_member(true).await.unwrap();
         until("the pod is ready", async || {
             client.health(None, &[]).await.unwrap()
         })
@@ -421,6 +430,8 @@ async fn a_pod_is_ready_while_a_real_server_and_sentinel_run() {
                 !client.health(None, &[]).await.unwrap()
             })
             .await;
+            unit.workload.pretend_ready().await.unwrap();
+            assert!(client.health(None, &[]).await.unwrap());
             // A new container may have another image, so the charm determines the version again.
             let remembered = fs::read(layout.server_version()).unwrap();
             unit.daemon.come_back().await;

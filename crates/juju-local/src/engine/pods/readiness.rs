@@ -1,8 +1,11 @@
 //! Whether a pod is ready, as the probes of a node would find.
 
+use std::path::Path;
 use std::time::Instant;
 
 use serde_json::{Value, json};
+
+use crate::limits::FIRST_PROBE;
 
 use super::super::model::Machine;
 use super::super::state::Engine;
@@ -28,10 +31,17 @@ pub fn why_unready(engine: &Engine, name: &str) -> Option<String> {
         Pod::of(&engine.paths, &state.model, name)?
     };
     let mut containers = pod.workloads();
-    containers.find_map(|one| match pebble::healthy(&pod.socket(one)) {
-        Ok(true) => None,
-        Ok(false) => Some(format!("a check of container {one} fails")),
-        Err(error) => Some(format!("container {one}: {error:#}")),
+    let is_probed = |socket: &Path| {
+        let started = socket.metadata().and_then(|it| it.modified());
+        started.is_ok_and(|at| at.elapsed().is_ok_and(|age| age >= FIRST_PROBE))
+    };
+    containers.find_map(|one| {
+        match is_probed(&pod.socket(one)).then(|| pebble::healthy(&pod.socket(one))) {
+            None => Some(format!("container {one} is starting")),
+            Some(Ok(true)) => None,
+            Some(Ok(false)) => Some(format!("a check of container {one} fails")),
+            Some(Err(error)) => Some(format!("container {one}: {error:#}")),
+        }
     })
 }
 
