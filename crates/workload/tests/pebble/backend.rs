@@ -34,6 +34,13 @@ impl Unit {
         Self { daemon, workload }
     }
 
+    fn pebble(&self) -> &PebbleWorkload {
+        let Workload::Pebble(pebble) = &self.workload else {
+            panic!("another way of running processes")
+        };
+        pebble
+    }
+
     fn layout(&self) -> &Layout {
         self.workload.layout()
     }
@@ -270,9 +277,9 @@ async fn the_end_of_a_pod_waits_for_the_charm() {
             .is_empty()
     })
     .await;
-    assert!(!unit.workload.is_ending());
+    assert!(!unit.pebble().is_ending());
     unit.daemon.ask_to_end();
-    until("the charm can tell", async || unit.workload.is_ending()).await;
+    until("the charm can tell", async || unit.pebble().is_ending()).await;
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(1) {
         assert!(
@@ -414,7 +421,7 @@ async fn a_pod_is_ready_while_a_real_server_and_sentinel_run() {
             !client.health(None, &[]).await.unwrap()
         })
         .await;
-        unit.workload.set_member(true).await.unwrap();
+        unit.pebble().set_member(true).await.unwrap();
         until("the pod is ready", async || {
             client.health(None, &[]).await.unwrap()
         })
@@ -430,7 +437,7 @@ async fn a_pod_is_ready_while_a_real_server_and_sentinel_run() {
                 !client.health(None, &[]).await.unwrap()
             })
             .await;
-            unit.workload.pretend_ready().await.unwrap();
+            unit.pebble().pretend_ready().await.unwrap();
             assert!(client.health(None, &[]).await.unwrap());
             // A new container may have another image, so the charm determines the version again.
             let remembered = fs::read(layout.server_version()).unwrap();
@@ -453,9 +460,7 @@ async fn a_pod_is_ready_while_a_real_server_and_sentinel_run() {
 async fn the_memory_of_the_other_container_is_reported() {
     let mut unit = Unit::new().await;
     let here = Workload::new(Kind::Process, unit.layout().clone(), "valkey/0").memory_bytes();
-    let Workload::Pebble(pebble) = unit.workload.clone() else {
-        panic!("another way of running processes")
-    };
+    let pebble = unit.pebble().clone();
     assert_eq!(pebble.memory_bytes(), None, "not asked yet");
     // Both containers are on the same machine here, so the values are equal.
     assert!(here.is_some());
