@@ -1,4 +1,5 @@
-//! Checks `docs/guarantees.md` against the sources: it lists every scenario once, and every test that it names exists.
+//! Checks `docs/development/scenarios.md` against the sources: it lists every scenario once, and every test that it
+//! names exists.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests panic on failure")]
 
@@ -62,7 +63,7 @@ impl Row {
 
 /// Returns the rows of the index whose number begins with `letter`.
 fn rows(letter: char) -> Vec<Row> {
-    let page = read("docs/guarantees.md");
+    let page = read("docs/development/scenarios.md");
     let row = |line: &str| {
         let cells: Vec<String> = line
             .strip_prefix("| ")?
