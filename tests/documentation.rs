@@ -1,8 +1,12 @@
-//! Checks the documentation against the charm: it describes every option and action correctly, and every link works.
+//! Checks the documentation against the charm: it describes every option and action correctly, every link works, and
+//! every test command selects a test.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests panic on failure")]
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use serde_yaml::Value;
 
@@ -143,25 +147,273 @@ fn every_text_of_a_status_is_described() {
     );
 }
 
+/// Returns the files with this extension in or below the given places of the repository.
+fn files(places: &[&str], extension: &str) -> Vec<PathBuf> {
+    let places = places.iter().map(|name| root().join(name));
+    testkit::files::below(places.collect(), extension)
+}
+
+fn pages() -> Vec<PathBuf> {
+    let places = [
+        "docs",
+        "README.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+        "tests/README.md",
+    ];
+    let pages = files(&places, "md");
+    assert!(pages.len() > 10, "hardly any page was found");
+    pages
+}
+
+/// Returns the lines of a page that are outside of code blocks.
+fn prose(page: &str) -> Vec<&str> {
+    let mut lines = Vec::new();
+    let mut is_code = false;
+    for line in page.lines() {
+        if line.trim_start().starts_with("```") {
+            is_code = !is_code;
+        } else if !is_code {
+            lines.push(line);
+        }
+    }
+    lines
+}
+
+/// Returns the anchors that GitHub gives to the headings of a page.
+fn anchors(page: &str) -> Vec<String> {
+    let anchor = |heading: &str| {
+        let words = heading.trim_start_matches('#').trim().to_lowercase();
+        words.replace(' ', "-").replace(
+            |it: char| !it.is_alphanumeric() && it != '-' && it != '_',
+            "",
+        )
+    };
+    let headings = prose(page).into_iter().filter(|line| line.starts_with('#'));
+    headings.map(anchor).collect()
+}
+
+/// Returns whether a relative link on `page` leads to a file, and to a heading if it names one.
+fn resolves(page: &Path, link: &str) -> bool {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.parent().expect("a folder").join(file)
+    };
+    target.exists() && (anchor.is_empty() || anchors(&read(&target)).iter().any(|it| it == anchor))
+}
+
 #[test]
 fn every_link_works() {
-    let places = ["docs", "README.md", "CONTRIBUTING.md", "CHANGELOG.md"];
-    let pages = testkit::files::below(places.map(|name| root().join(name)).into(), "md");
     let mut broken = Vec::new();
-    for page in &pages {
-        let text = read(page);
-        for link in text
-            .split("](")
-            .skip(1)
-            .filter_map(|rest| rest.split(')').next())
-        {
-            let target = link.split('#').next().unwrap_or_default();
-            let is_remote = target.is_empty() || target.contains("://");
-            if !is_remote && !page.parent().expect("a folder").join(target).exists() {
+    for page in pages() {
+        let text = prose(&read(&page)).join("\n");
+        for rest in text.split("](").skip(1) {
+            let link = rest.split(')').next().unwrap_or_default();
+            if !link.contains("://") && !resolves(&page, link) {
                 broken.push(format!("{}: {link}", page.display()));
             }
         }
     }
-    assert!(pages.len() > 10, "hardly any page was found");
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn links_to_missing_files_and_headings_are_found() {
+    let page = root().join("README.md");
+    assert!(resolves(&page, "#limits"));
+    assert!(resolves(&page, "tests/README.md#tiers"));
+    assert!(!resolves(&page, "tests/README.md#limits"));
+    assert!(!resolves(&page, "docs/missing.md"));
+    let text = "## Don't use `a_b` …?\n```console\n# command\n```";
+    assert_eq!(anchors(text), ["dont-use-a_b-"]);
+}
+
+/// An entry of `tests/tiers.toml`.
+struct Entry {
+    tier: String,
+    /// The beginning of the names of its tests.
+    prefix: String,
+    /// Whether the tier only repeats these tests.
+    again: bool,
+}
+
+fn tier_entries() -> Vec<Entry> {
+    let table = read("tests/tiers.toml");
+    let mut entries = Vec::new();
+    let (mut tier, mut again) = ("", false);
+    for line in table.lines().filter(|line| !line.starts_with('#')) {
+        if let Some(name) = line.strip_prefix('[') {
+            tier = name.trim_end_matches(']');
+        } else if let Some((key, _)) = line.split_once(" = ") {
+            again = key == "again";
+        }
+        for prefix in line.split('"').skip(1).step_by(2) {
+            entries.push(Entry {
+                tier: tier.to_owned(),
+                prefix: prefix.to_owned(),
+                again,
+            });
+        }
+    }
+    entries
+}
+
+/// Returns the program and the modules of a source file, as they begin the names in `scripts/test --list`.
+fn module_of(file: &Path) -> Option<String> {
+    let relative = file.strip_prefix(root()).ok()?.with_extension("");
+    let parts: Vec<&str> = relative.to_str()?.split('/').collect();
+    let (program, modules) = match parts.as_slice() {
+        ["src", modules @ ..] => ("valkey-operator/unit".to_owned(), modules),
+        ["tests", program, modules @ ..] => ((*program).to_owned(), modules),
+        ["crates", name, "src", modules @ ..] => (format!("{name}/unit"), modules),
+        ["crates", name, "tests", program, modules @ ..] => (format!("{name}/{program}"), modules),
+        _ => return None,
+    };
+    let mut path = vec![program.as_str()];
+    path.extend_from_slice(modules);
+    path.retain(|part| !matches!(*part, "main" | "lib" | "mod"));
+    Some(path.join("::"))
+}
+
+/// Returns the names of all tests. They come from the sources, because a test cannot build the other test programs.
+fn test_names() -> Vec<String> {
+    let mut names = Vec::new();
+    for file in files(&["src", "tests", "crates"], "rs") {
+        let Some(module) = module_of(&file) else {
+            continue;
+        };
+        let mut inline = String::new();
+        let mut is_test = false;
+        for line in read(&file).lines() {
+            let code = line.trim_start().trim_start_matches("async ");
+            if let Some(name) = line
+                .strip_prefix("mod ")
+                .and_then(|it| it.strip_suffix(" {"))
+            {
+                inline = format!("::{name}");
+            } else if line == "}" {
+                inline.clear();
+            } else if code == "#[test]" || code.starts_with("#[tokio::test") {
+                is_test = true;
+            } else if let Some(rest) = code.strip_prefix("fn ") {
+                if is_test {
+                    let function = rest.split('(').next().unwrap_or_default();
+                    names.push(format!("{module}{inline}::{function}"));
+                }
+                is_test = false;
+            }
+        }
+    }
+    names
+}
+
+/// Returns whether `tier` runs a test: it has the longest entry that fits, or it repeats the test.
+fn runs_in(tier: &str, test: &str, entries: &[Entry]) -> bool {
+    let fitting = || entries.iter().filter(|it| test.starts_with(&it.prefix));
+    let own = fitting()
+        .filter(|it| !it.again)
+        .max_by_key(|it| it.prefix.len());
+    own.is_some_and(|it| it.tier == tier) || fitting().any(|it| it.again && it.tier == tier)
+}
+
+/// Returns whether each name in `scripts/test TIER… NAME…` selects a test.
+fn script_selects(arguments: &[&str], tests: &[String], entries: &[Entry]) -> bool {
+    let mut tiers = Vec::new();
+    let mut names = Vec::new();
+    for &argument in arguments {
+        if entries.iter().any(|entry| entry.tier == argument) {
+            tiers.push(argument);
+        } else if !matches!(argument, "default" | "lint" | "NAME") {
+            names.push(argument);
+        }
+    }
+    names.into_iter().all(|name| {
+        let mut matching = tests.iter().filter(|test| test.contains(name));
+        matching
+            .any(|test| tiers.is_empty() || tiers.iter().any(|tier| runs_in(tier, test, entries)))
+    })
+}
+
+/// Returns whether the package, the program and each filter in the arguments of `cargo test` select a test.
+fn cargo_selects(arguments: &[&str], tests: &[String]) -> bool {
+    let (mut package, mut target) = (None, None);
+    let mut filters = vec![""];
+    let mut words = arguments.iter().copied();
+    while let Some(word) = words.next() {
+        match word {
+            "-p" | "--package" => package = words.next(),
+            "--test" => target = words.next(),
+            "--lib" => target = Some("unit"),
+            _ if word.starts_with('-') => {}
+            _ => filters.push(word),
+        }
+    }
+    filters.into_iter().all(|filter| {
+        tests.iter().any(|test| {
+            let (program, path) = test.split_once("::").expect("a program");
+            let (owner, name) = program
+                .split_once('/')
+                .unwrap_or(("valkey-operator", program));
+            package.is_none_or(|it| it == owner)
+                && target.is_none_or(|it| it == name)
+                && path.contains(filter)
+        })
+    })
+}
+
+/// Returns the commands of `scripts/test` and `cargo test` in a text that select no test.
+fn empty_commands(text: &str, tests: &[String], entries: &[Entry]) -> Vec<String> {
+    let mut empty = Vec::new();
+    for program in ["scripts/test ", "cargo test "] {
+        for rest in text.split(program).skip(1) {
+            let rest = rest.split(['`', '#', '\n']).next().unwrap_or_default();
+            let arguments: Vec<&str> = rest.split_whitespace().collect();
+            let selects = if program == "cargo test " || rest.starts_with('-') {
+                cargo_selects(&arguments, tests)
+            } else {
+                script_selects(&arguments, tests, entries)
+            };
+            if !selects {
+                empty.push(format!("{program}{rest}"));
+            }
+        }
+    }
+    empty
+}
+
+#[test]
+fn every_test_command_selects_a_test() {
+    let (tests, entries) = (test_names(), tier_entries());
+    let mut empty = Vec::new();
+    for page in pages() {
+        for command in empty_commands(&read(&page), &tests, &entries) {
+            empty.push(format!("{}: {command}", page.display()));
+        }
+    }
+    assert!(empty.is_empty(), "{}", empty.join("\n"));
+}
+
+#[test]
+fn commands_that_select_no_test_are_found() {
+    let (tests, entries) = (test_names(), tier_entries());
+    for (command, count) in [
+        ("scripts/test unit every_link_works", 0),
+        ("scripts/test smoke every_link_works", 1),
+        ("scripts/test missing_module::", 1),
+        (
+            "scripts/test --test documentation every_link_works -- --nocapture",
+            0,
+        ),
+        ("cargo test --test e2e every_link_works", 1),
+        ("cargo test -p missing --lib", 1),
+    ] {
+        assert_eq!(
+            empty_commands(command, &tests, &entries).len(),
+            count,
+            "{command}"
+        );
+    }
 }
