@@ -1,6 +1,6 @@
 //! The Valkey charm as a library. The binary only parses arguments; everything else is here, where tests can use it.
 //!
-//! Start reading in `reconcile`: nearly every event leads there. `docs/architecture.md` gives an overview.
+//! Start reading in `reconcile`: nearly every event leads there. `docs/development/architecture.md` gives an overview.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,6 +1,6 @@
 //! The replication topology is repaired when somebody changes it by hand, and the primary can change at any time.
 //!
-//! These are scenarios of `docs/guarantees.md` that need whole units and that no other test covers.
+//! These are scenarios of `docs/development/scenarios.md` that need whole units and that no other test covers.
 
 use testkit::{
     drills::IN_FLIGHT,

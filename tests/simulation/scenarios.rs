@@ -1,4 +1,4 @@
-//! Scenarios of `docs/guarantees.md` as scripts. Each unit is the primary once.
+//! Scenarios of `docs/development/scenarios.md` as scripts. Each unit is the primary once.
 //!
 //! The oracles check the guarantees. If a scenario violates one, the test prints the script.
 

@@ -67,7 +67,7 @@ pub const FENCE_CLOSED_FOR: Duration = Duration::from_secs(1);
 /// Time for which a majority of the Sentinels has to confirm a primary before the watcher lifts its write fence.
 ///
 /// It takes 0.5 s to 1.5 s from the vote for a failover until all Sentinels know about the promotion
-/// (`docs/measurements.md`). This limit is twice that, because a vote does not show whether a promotion follows.
+/// (`docs/development/measurements.md`). This limit is twice that, because a vote does not show whether a promotion follows.
 pub const FENCE_CONFIRMED_FOR: Duration = Duration::from_secs(3);
 
 /// Maximum time for which the write fence stays engaged although enough replicas are back, if the Sentinels do not

@@ -1,6 +1,6 @@
 //! The membership lease: a key in Valkey that holds the unit that may change the set of members.
 //!
-//! `docs/architecture.md` explains how the charm uses it.
+//! `docs/development/lock.md` explains how the charm uses it.
 //!
 //! The key has a time to live, so a holder that died does not block the others forever. Only the holder's token
 //! renews or deletes it. Scripts make each change atomic. They also run when the memory is full, because removing a

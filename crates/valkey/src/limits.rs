@@ -318,7 +318,7 @@ pub const MEMORY_LIMIT_MIN_BYTES: u64 = 16 * 1024 * 1024;
 /// The default is 10 s, and 1 s only while an instance is down. Sentinel notices a new replica, a changed priority or
 /// a second primary with the next `INFO`. One `INFO` a second costs a server about 0.1 ms of CPU time.
 ///
-/// Source: `docs/measurements.md`.
+/// Source: `docs/development/measurements.md`.
 pub const SENTINEL_INFO_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long a Sentinel stays in TILT mode after it was blocked for two seconds or more, set at run time.
@@ -339,7 +339,7 @@ pub const SENTINEL_HELLO_PERIOD: Duration = Duration::from_millis(500);
 /// receives each hello message once from every server. With seven units and the shorter interval that makes 2,400
 /// queries a second to the cluster's resolver, and no failover succeeds if each answer takes 20 ms.
 ///
-/// Source: `docs/measurements.md`.
+/// Source: `docs/development/measurements.md`.
 pub const SENTINEL_HELLO_PERIOD_NAMED: Duration = Duration::from_secs(2);
 
 /// Interval at which a Sentinel sends `PING` to each server and Sentinel, set at run time.
@@ -347,7 +347,7 @@ pub const SENTINEL_HELLO_PERIOD_NAMED: Duration = Duration::from_secs(2);
 /// The default is 1 s. Sentinel counts the silence of an instance that was cut off or frozen from the first ping
 /// without an answer, so this interval adds to the detection time. A ping costs a few microseconds.
 ///
-/// Source: `docs/measurements.md`.
+/// Source: `docs/development/measurements.md`.
 pub const SENTINEL_PING_PERIOD: Duration = Duration::from_millis(250);
 
 /// Maximum `COUNT` of a `SCAN` during an import.

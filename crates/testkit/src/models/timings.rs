@@ -1,4 +1,4 @@
-//! The times by which the models live; most of them measured (`docs/measurements.md`).
+//! The times by which the models live; most of them measured (`docs/development/measurements.md`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Scenarios of `docs/guarantees.md` that need real servers and Sentinels, but no units.
+//! Scenarios of `docs/development/scenarios.md` that need real servers and Sentinels, but no units.
 
 #![allow(
     clippy::unwrap_used,
