@@ -5,11 +5,12 @@ use tokio::sync::Notify;
 use tracing::{debug, error, info, warn};
 
 use crate::{
-    actions, apply,
-    context::{Context, STORAGE},
-    install,
-    integrations::credentials,
-    logging, observe, reconcile, removal,
+    actions, apply, install, observe, reconcile, removal,
+    unit::{
+        context::{Context, STORAGE},
+        logging,
+    },
+    users,
 };
 use juju::{Environment, Event, HookTools, SecretContext, ToolError, hook_tools::SecretRef};
 use planner::Intent;
@@ -153,7 +154,7 @@ async fn prepare(ctx: &mut Context, event: &Event) -> anyhow::Result<()> {
             "Cannot update the unit files of systemd"
         );
     }
-    credentials::apply_users(ctx).await;
+    users::rotation::apply_users(ctx).await;
     Ok(())
 }
 

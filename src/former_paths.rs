@@ -5,6 +5,35 @@
 pub use ::juju;
 pub use ::kubernetes;
 
+pub use crate::{
+    daemons::{backups, offline, watcher},
+    data::{history, position, stale_primary},
+    unit::{connections as clients, context, limits as limits_at_root, logging, schedule},
+};
+
+pub mod apply {
+    pub use crate::users::{
+        sentinel_file::{
+            keep_sentinel_users, kept_sentinel_users, read_sentinel_users, write_sentinel_users,
+        },
+        server_file::{
+            ended_client_users, ended_users, kept_users, kept_users_with, read_server_users,
+            renew_server_users, write_server_users,
+        },
+    };
+}
+
+pub mod integrations {
+    pub use crate::{
+        pods::services as kubernetes_services,
+        relations::{
+            backup_store, clients as valkey_client, monitoring, peers, redis as redis_interface,
+        },
+        tls,
+        users::{added as manual_changes, exposed as exposed_passwords, rotation as credentials},
+    };
+}
+
 pub mod charm {
     pub use crate::context::{Context as Charm, JujuState as JujuSide, *};
 }

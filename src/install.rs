@@ -12,7 +12,10 @@ use std::{
 
 use tracing::{info, warn};
 
-use crate::{context::Context, limits::INSTALL_RETRY_PAUSE, observe};
+use crate::{
+    observe,
+    unit::{context::Context, limits::INSTALL_RETRY_PAUSE},
+};
 use juju::{
     Environment, Event, HookTools,
     hook_tools::{Status, StatusKind},

@@ -6,34 +6,26 @@
 
 pub mod actions;
 pub mod apply;
-pub mod backups;
-mod certificate;
-pub mod clients;
-pub mod context;
+pub mod daemons;
+pub mod data;
 pub mod dispatch;
 #[doc(hidden)]
 mod former_paths;
-pub mod history;
 mod install;
-pub mod integrations;
-mod last_start;
-pub mod limits;
-pub mod logging;
-mod metrics;
 pub mod observe;
-pub mod offline;
-mod peer_tls;
-pub mod position;
+pub mod pods;
 pub mod reconcile;
+pub mod relations;
 mod removal;
-pub mod schedule;
 pub mod settings;
-pub mod stale_primary;
-mod standing;
 pub mod status;
-pub mod watcher;
+pub mod tls;
+pub mod unit;
+pub mod users;
 
 #[doc(hidden)]
 pub use former_paths::{
-    charm, executor, handlers, juju, kubernetes, observer, planner, valkey, watch, workload,
+    backups, charm, clients, context, executor, handlers, history, integrations, juju, kubernetes,
+    limits_at_root as limits, logging, observer, offline, planner, position, schedule,
+    stale_primary, valkey, watch, watcher, workload,
 };

@@ -8,9 +8,10 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::{Parser, Subcommand};
 use juju::Environment;
 use valkey_operator::{
-    actions, backups, dispatch,
-    logging::{self, Output},
-    offline, watcher,
+    actions,
+    daemons::{backups, offline, watcher},
+    dispatch,
+    unit::logging::{self, Output},
 };
 
 /// Operates Valkey with high availability, as a Juju charm.

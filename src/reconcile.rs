@@ -21,14 +21,13 @@ use tracing::{info, warn};
 
 use crate::{
     apply,
-    context::Context,
-    integrations::{
-        backup_store, credentials, data_files, exposed_passwords, kubernetes_services,
-        manual_changes, memory, monitoring, name_service, peers, place, redis_interface,
-        rolling_update, tls, valkey_client,
-    },
-    limits::RECONCILE_LIMIT,
+    data::{self, memory},
     observe,
+    pods::{self, name_service, place, rolling_update},
+    relations::{backup_store, clients, monitoring, peers, redis},
+    tls,
+    unit::{context::Context, limits::RECONCILE_LIMIT},
+    users,
 };
 use juju::ToolError;
 use planner::{
@@ -88,19 +87,19 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
 
     // One line for each concern. Trouble with one is logged and does not stop the next one.
     // First what applications wait for after a change of the primary.
-    kubernetes_services::keep(ctx, &seen).await;
+    pods::services::keep(ctx, &seen).await;
     if !leaving {
         tls::keep(ctx, &seen).await;
     }
-    valkey_client::keep(ctx, &seen).await?;
-    redis_interface::keep(ctx, &seen).await?;
+    clients::keep(ctx, &seen).await?;
+    redis::keep(ctx, &seen).await?;
     outcome::remember(ctx, &seen).await;
     if !leaving {
-        manual_changes::keep(ctx, &seen).await;
+        users::added::keep(ctx, &seen).await;
         place::keep(ctx).await;
         let notes = [
             memory::keep(ctx, &seen).await,
-            data_files::keep(ctx, &seen).await,
+            data::files::keep(ctx, &seen).await,
         ];
         ctx.notes.extend(notes.into_iter().flatten());
         ctx.notes.extend(rolling_update::keep(ctx).await);
@@ -112,8 +111,8 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
     // Last, because Juju refuses the whole hook if the leadership moves between a leader's write and the hook's end.
     lead(ctx, &mut seen).await?;
     if ctx.juju.relation.is_some() && !leaving {
-        exposed_passwords::replace(ctx, &seen).await;
-        credentials::advance_users(ctx).await?;
+        users::exposed::replace(ctx, &seen).await;
+        users::rotation::advance_users(ctx).await?;
     }
     let shown_version = ctx.juju.unit_bag.get("server-version").cloned();
     peers::flush(ctx).await?;
@@ -163,7 +162,7 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<Settled> {
                 // Juju passes a new address on only when the hook ends, so a later hook does the waiting.
                 let may_end = *intent == Intent::Reconcile && seen.lease != Lease::Mine;
                 if may_end && seen.primary() != published {
-                    match Box::pin(valkey_client::names_previous_primary(ctx, &seen)).await {
+                    match Box::pin(clients::names_previous_primary(ctx, &seen)).await {
                         Some(true) => return Ok(Settled::Now(Outcome { seen, plan }, failure)),
                         Some(false) => published = seen.primary(),
                         None => {}

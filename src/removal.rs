@@ -4,8 +4,8 @@ use anyhow::Context as _;
 use tracing::warn;
 
 use crate::{
-    apply, context::Context, install, integrations::peers, observe, offline::graceful_shutdown,
-    reconcile,
+    apply, daemons::offline::graceful_shutdown, install, observe, reconcile, relations::peers,
+    unit::context::Context, users,
 };
 use juju::{Environment, HookTools};
 use planner::{Intent, peer_data::UnitState};
@@ -27,7 +27,7 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
     );
     // The watcher would wake a charm that has nothing left to do.
     apply::stop_charm_services(ctx).await?;
-    observe::rely_on_own_files(ctx).await;
+    users::internal::rely_on_own_files(ctx).await;
     let none_stays = ctx.juju.dying && ctx.juju.peers.values().all(|unit| unit.dying);
     if ctx.credentials.is_none() && (none_stays || ctx.juju.relation.is_none()) {
         stop_by_signal(ctx).await?;

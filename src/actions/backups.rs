@@ -10,19 +10,22 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::answer::Answer;
 use crate::{
     apply,
-    backups::{File as _, Job, Request, Settings, State, Task, is_closed},
-    context::Context,
-    limits::{
-        BACKUP_ACTION_LIMIT, BACKUP_POLL, BACKUP_PROGRESS_PERIOD, BACKUP_REASON_MAX,
-        BACKUP_REQUEST_LIMIT,
+    daemons::backups::{File as _, Job, Request, Settings, State, Task, is_closed},
+    unit::{
+        context::Context,
+        limits::{
+            BACKUP_ACTION_LIMIT, BACKUP_POLL, BACKUP_PROGRESS_PERIOD, BACKUP_REASON_MAX,
+            BACKUP_REQUEST_LIMIT,
+        },
     },
 };
 use backup::{Catalog, Moment, Store, parse_id};
 use planner::{one_line, peer_data::UnitState};
 use workload::{Service, Workload, machine::now};
+
+use super::answer::Answer;
 
 /// Stands for the source of a backup that has no description.
 const UNKNOWN_SOURCE: &str = "unknown";

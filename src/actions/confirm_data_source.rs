@@ -6,10 +6,9 @@
 use serde::Serialize;
 
 use crate::{
-    apply,
-    context::{Context, unix_now},
-    integrations::peers,
-    observe,
+    apply, observe,
+    relations::peers,
+    unit::context::{Context, unix_now},
 };
 use juju::hook_tools::LogLevel;
 use planner::{Intent, Observation, Step, UnitName, observation::Process};

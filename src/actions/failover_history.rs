@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::history::{Entry, Kind};
+use crate::data::history::{Entry, Kind};
 use planner::bytes;
 
 use super::{answer::Answer, table::Table};

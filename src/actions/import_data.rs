@@ -8,11 +8,13 @@ use serde_json::{Map, Value};
 use tracing::warn;
 
 use crate::{
-    backups::memory_of,
-    clients::server_client,
-    context::Context,
-    limits::{IMPORT_LEASE_PATIENCE, IMPORT_SAVE_LIMIT, LEASE_TTL, POLL_MAX},
+    daemons::backups::memory_of,
     observe,
+    unit::{
+        connections::server_client,
+        context::Context,
+        limits::{IMPORT_LEASE_PATIENCE, IMPORT_SAVE_LIMIT, LEASE_TTL, POLL_MAX},
+    },
 };
 use juju::{
     SecretId,

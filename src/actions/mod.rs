@@ -27,10 +27,12 @@ use anyhow::Context as _;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    context::Context,
-    history,
-    integrations::{disruption_budget, kubernetes_services, name_service, valkey_client},
-    observe, peer_tls,
+    data::history,
+    observe,
+    pods::{self, disruption_budget, name_service},
+    relations::clients,
+    tls::peer_tls,
+    unit::context::Context,
 };
 use juju::{Environment, HookTools, hook_tools::LogLevel};
 use planner::{Intent, Observation};
@@ -80,7 +82,7 @@ async fn run_action(
         "switchover" => {
             let target = unit_parameter(parameters, "target").map_err(anyhow::Error::msg)?;
             let answer = switchover::run(ctx, target.as_ref()).await?;
-            valkey_client::follow_primary(ctx).await;
+            clients::follow_primary(ctx).await;
             Ok(answer)
         }
         "show-topology" => {
@@ -140,7 +142,7 @@ async fn run_action(
         "import-data" => Box::pin(import_data::run(ctx, parameters)).await,
         "rotate-client-passwords" => {
             let application = parameters.get("application").and_then(Value::as_str);
-            match Box::pin(valkey_client::change_passwords(ctx, application)).await {
+            match Box::pin(clients::change_passwords(ctx, application)).await {
                 Ok(users) if users.is_empty() => {
                     Ok(Answer::new(String::new(), &users)?.failed("no application has a user"))
                 }
@@ -165,8 +167,8 @@ async fn run_action(
 }
 
 /// Checks what surrounds the members: Kubernetes and its DNS, nodes and zones, and known vulnerabilities.
-async fn external_findings(ctx: &Context, seen: &Observation) -> kubernetes_services::Findings {
-    let mut found = kubernetes_services::check(ctx, seen).await;
+async fn external_findings(ctx: &Context, seen: &Observation) -> pods::services::Findings {
+    let mut found = pods::services::check(ctx, seen).await;
     let changes = observe::package_changes(ctx).await;
     found.advice.extend(verify::vulnerabilities(seen, &changes));
     found.advice.extend(disruption_budget::advice(ctx).await);

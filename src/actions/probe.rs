@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 
-use crate::{
-    clients::{endpoint, sentinel_client, server_client},
+use crate::unit::{
+    connections::{endpoint, sentinel_client, server_client},
     context::Context,
 };
 use planner::{Observation, UnitName, observation::Impairment};

@@ -3,11 +3,7 @@
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Map, Value, json};
 
-use crate::{
-    context::Context,
-    integrations::{peers, rolling_update::Pods},
-    observe,
-};
+use crate::{observe, pods::rolling_update::Pods, relations::peers, unit::context::Context};
 use juju::hook_tools::LogLevel;
 use kubernetes::Session;
 use planner::{

@@ -2,7 +2,9 @@
 
 use serde::Serialize;
 
-use crate::{apply, context::Context, settings, stale_primary::StalePrimary, status};
+use crate::{
+    data::stale_primary::StalePrimary, settings, status, unit::context::Context, users::server_file,
+};
 use planner::{
     self, Observation, Reason, UnitName, invariants,
     observation::{Lease, Process, Role, Storage, Users},
@@ -116,7 +118,9 @@ async fn client_users(ctx: &Context) -> String {
         let (application, keys) = (&user.application, &user.resource);
         users.push(format!("{name} (application {application}, keys {keys})"));
     }
-    let file = apply::read_server_users(ctx).await.unwrap_or_default();
+    let file = server_file::read_server_users(ctx)
+        .await
+        .unwrap_or_default();
     let added = added_users(&file).into_iter().map(user_in);
     users.extend(added.map(|name| format!("{name} (created by hand)")));
     if users.is_empty() {

@@ -5,13 +5,15 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::{
-    apply,
-    context::Context,
-    integrations::peers,
-    limits::{
-        POLL_MAX, POLL_MIN, SWITCHOVER_BUSY_LIMIT, SWITCHOVER_READY_LIMIT, SWITCHOVER_SETTLE_LIMIT,
+    apply, observe,
+    relations::peers,
+    unit::{
+        context::Context,
+        limits::{
+            POLL_MAX, POLL_MIN, SWITCHOVER_BUSY_LIMIT, SWITCHOVER_READY_LIMIT,
+            SWITCHOVER_SETTLE_LIMIT,
+        },
     },
-    observe,
 };
 use juju::hook_tools::LogLevel;
 use planner::{

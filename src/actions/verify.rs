@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use serde::Serialize;
 
+use crate::pods;
 use planner::{
     Observation, UnitName, invariants,
     limits::FENCE_ENGAGED,
@@ -18,7 +19,6 @@ use valkey::{
 };
 
 use super::{answer::Answer, fault_tolerance::FaultTolerance, probe::Probes, table};
-use crate::integrations::kubernetes_services;
 
 /// Result of the check, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -86,7 +86,7 @@ pub struct Verification {
 impl Verification {
     /// Adds the findings about labels and Services on Kubernetes.
     #[must_use]
-    pub fn with_services(mut self, found: kubernetes_services::Findings) -> Self {
+    pub fn with_services(mut self, found: pods::services::Findings) -> Self {
         let wrong = found.wrong.into_iter().map(|it| (Verdict::Degraded, it));
         let advice = found.advice.into_iter().map(|it| (Verdict::Ok, it));
         for (verdict, text) in wrong.chain(advice) {

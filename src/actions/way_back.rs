@@ -1,6 +1,6 @@
 //! The command that returns to what runs now, for `pre-refresh-check`.
 
-use crate::{context::Context, integrations::place};
+use crate::{pods::place, unit::context::Context};
 use planner::Observation;
 use workload::pebble::CONTAINER;
 

@@ -3,8 +3,8 @@
 use anyhow::Context as _;
 
 use crate::{
-    context::{Context, unix_now},
-    observe::{self, SecretProblem},
+    unit::context::{Context, unix_now},
+    users::{self, internal::SecretProblem},
 };
 use juju::hook_tools::{PortRange, SecretContent, SecretOwner, SecretSpec};
 use planner::{
@@ -26,7 +26,7 @@ pub(super) async fn create_users(ctx: &mut Context) -> anyhow::Result<()> {
         known
     } else {
         let generated = Credentials::generate().context("cannot generate passwords")?;
-        match observe::with_system_users(ctx, generated).await {
+        match users::internal::with_system_users(ctx, generated).await {
             Ok(credentials) => credentials,
             Err(error) if error.is::<SecretProblem>() => {
                 // The user has to fix the option. The next hook checks it again.
@@ -47,7 +47,7 @@ pub(super) async fn create_users(ctx: &mut Context) -> anyhow::Result<()> {
     };
     let id = ctx.tools.secret_add(&spec).await?;
     ctx.juju.app_wanted.users_secret = Some(id.within_model());
-    ctx.juju.app_wanted.system_users = observe::system_users(ctx).map(str::to_owned);
+    ctx.juju.app_wanted.system_users = users::internal::system_users(ctx).map(str::to_owned);
     Ok(())
 }
 

@@ -4,11 +4,13 @@ use anyhow::Context as _;
 use futures::future::join_all;
 
 use crate::{
-    clients::{endpoint, sentinel_client, server_client},
-    context::Context,
-    limits::{LEASE_CONFIRM_LIMIT, LEASE_RENEWAL, LEASE_TTL},
+    daemons::watcher,
     observe::{lease_owner, unit_of_lease},
-    watcher,
+    unit::{
+        connections::{endpoint, sentinel_client, server_client},
+        context::Context,
+        limits::{LEASE_CONFIRM_LIMIT, LEASE_RENEWAL, LEASE_TTL},
+    },
 };
 use planner::{Observation, UnitName, limits::FENCE_ENGAGED, observation::Lease};
 use valkey::{

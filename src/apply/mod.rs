@@ -2,17 +2,15 @@
 
 mod databags;
 mod membership;
-mod processes;
+pub(crate) mod processes;
 mod replication;
-mod sentinel_users;
 mod server_start;
 mod server_stop;
-mod users_file;
 
 use anyhow::Context as _;
 use tracing::info;
 
-use crate::{context::Context, history::Entry};
+use crate::{data::history::Entry, unit::context::Context};
 use planner::{
     Observation, Step,
     observation::{Lease, Storage},
@@ -144,24 +142,17 @@ pub use self::{
         update_sentinel_settings,
     },
     replication::set_patience,
-    sentinel_users::{
-        keep_sentinel_users, kept_sentinel_users, read_sentinel_users, write_sentinel_users,
-    },
     server_start::prepare_server,
     server_stop::end_server,
-    users_file::{
-        complete_users, ended_client_users, ended_users, kept_users, kept_users_with, offer_users,
-        read_server_users, renew_server_users, write_server_users,
-    },
 };
-
-pub(crate) use self::users_file::users_to_delete;
 
 // Earlier releases used these names.
 #[doc(hidden)]
 pub use self::processes::{
     keep_watching_if_active as watch_who_still_serves, update_sentinel_settings as take_up,
 };
+#[doc(hidden)]
+pub use crate::former_paths::apply::*;
 
 /// Mode of files that contain passwords or the charm's state.
 pub(crate) const PRIVATE: u32 = 0o600;

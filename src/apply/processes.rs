@@ -6,13 +6,18 @@ use anyhow::Context as _;
 use tracing::{info, warn};
 
 use crate::{
-    clients::{endpoint, sentinel_client, server_client},
-    context::{Context, WatchFile, unix_now},
-    integrations::monitoring,
-    limits::{POLL_MIN, SERVER_START_LIMIT},
-    observe, peer_tls,
-    schedule::ScheduledReconcile,
-    settings, stale_primary,
+    data::stale_primary,
+    observe,
+    relations::{backup_store, monitoring},
+    settings,
+    tls::peer_tls,
+    unit::{
+        connections::{endpoint, sentinel_client, server_client},
+        context::{Context, WatchFile, unix_now},
+        limits::{POLL_MIN, SERVER_START_LIMIT},
+        schedule::ScheduledReconcile,
+    },
+    users::sentinel_file::{kept_sentinel_users, write_sentinel_users},
 };
 use planner::{Observation, peer_data::UnitState};
 use valkey::{
@@ -28,12 +33,7 @@ use workload::{
     limits::SMALL_STOP_LIMIT,
 };
 
-use super::{
-    PRIVATE, credentials,
-    sentinel_users::{kept_sentinel_users, write_sentinel_users},
-    server_start::delete_leftovers,
-    workload,
-};
+use super::{PRIVATE, credentials, server_start::delete_leftovers, workload};
 
 /// Preserves the data set. The step fails if there is no space for the data that replaces it.
 pub(super) async fn preserve_data(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
@@ -58,7 +58,7 @@ pub(super) async fn preserve_data(ctx: &Context, seen: &Observation) -> anyhow::
 }
 
 /// Returns the passwords that are accepted in addition to those in use, during a password rotation.
-pub(super) fn accepted(ctx: &Context) -> Option<&Credentials> {
+pub(crate) fn accepted(ctx: &Context) -> Option<&Credentials> {
     ctx.users_secret.as_ref()?.other.as_ref()
 }
 
@@ -72,7 +72,7 @@ pub(super) async fn record_start(
     Ok(workload.write(&path, what.as_bytes(), PRIVATE).await?)
 }
 
-/// Records with which files and ports the local Sentinel is about to start, as a digest from [`peer_tls::of_sentinel`].
+/// Records with which files and ports the local Sentinel is about to start, as a digest from [`crate::tls::peer_tls::of_sentinel`].
 async fn record_tls(workload: &Workload, digest: &str) -> anyhow::Result<()> {
     let path = workload.layout().sentinel_tls();
     if digest.is_empty() {
@@ -504,7 +504,7 @@ pub async fn renew_unit_files(ctx: &Context, with_watch: bool) -> anyhow::Result
 ///
 /// When one does not exit.
 pub async fn stop_charm_services(ctx: &Context) -> anyhow::Result<()> {
-    crate::integrations::backup_store::stop(ctx).await?;
+    backup_store::stop(ctx).await?;
     stop_watch(ctx).await
 }
 

@@ -7,11 +7,13 @@ use futures::future::join_all;
 use tracing::{debug, info, warn};
 
 use crate::{
-    clients::{endpoint, sentinel_client, server_client},
-    context::Context,
-    history,
-    limits::UNCHANGED_PATIENCE,
+    data::history,
     settings,
+    unit::{
+        connections::{endpoint, sentinel_client, server_client},
+        context::Context,
+        limits::UNCHANGED_PATIENCE,
+    },
 };
 use planner::{Observation, UnitName, numbers::majority, peer_data::BootstrapReason};
 use valkey::{

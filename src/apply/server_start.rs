@@ -4,12 +4,20 @@ use anyhow::Context as _;
 use tracing::{info, warn};
 
 use crate::{
-    clients::server_client,
-    context::Context,
-    integrations::{memory, tls},
-    last_start::{Failure, Kills, LastStart},
-    limits::{POLL_MIN, SERVER_START_LIMIT},
-    position, settings, standing,
+    data::{
+        last_start::{Failure, Kills, LastStart},
+        memory, position,
+    },
+    pods::standing,
+    settings, tls,
+    unit::{
+        connections::server_client,
+        context::Context,
+        limits::{POLL_MIN, SERVER_START_LIMIT},
+    },
+    users::server_file::{
+        complete_users, kept_users, read_server_users, renew_server_users, set_users_aside,
+    },
 };
 use planner::{
     Load,
@@ -27,14 +35,7 @@ use workload::{
     Backend as _, Complaint, DataPresence, Keep, Launch, Service, Workload, WorkloadError, machine,
 };
 
-use super::{
-    PRIVATE, credentials,
-    processes::record_start,
-    users_file::{
-        complete_users, kept_users, read_server_users, renew_server_users, set_users_aside,
-    },
-    workload,
-};
+use super::{PRIVATE, credentials, processes::record_start, workload};
 
 /// Writes the server's files, starts the server, and waits for its first answer.
 pub(super) async fn start_server(

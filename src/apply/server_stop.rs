@@ -4,11 +4,12 @@ use anyhow::Context as _;
 use tracing::warn;
 
 use crate::{
-    clients::server_client,
-    context::Context,
-    last_start::LastStart,
-    limits::{FILE_TIME_GRAIN, POLL_MIN},
-    stale_primary,
+    data::{last_start::LastStart, stale_primary},
+    unit::{
+        connections::server_client,
+        context::Context,
+        limits::{FILE_TIME_GRAIN, POLL_MIN},
+    },
 };
 use planner::{
     Intent, Observation,

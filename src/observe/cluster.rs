@@ -7,10 +7,13 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::{
-    clients::{sentinel_client, server_client},
-    context::{Context, unix_now},
-    limits::{CLOCK_BACK_MIN, PEER_OBSERVE_LIMIT, SLOW_TO_LOAD_BYTES},
-    peer_tls, settings,
+    settings,
+    tls::peer_tls,
+    unit::{
+        connections::{sentinel_client, server_client},
+        context::{Context, unix_now},
+        limits::{CLOCK_BACK_MIN, PEER_OBSERVE_LIMIT, SLOW_TO_LOAD_BYTES},
+    },
 };
 use planner::{
     UnitName,

@@ -6,7 +6,7 @@
 
 use tracing::warn;
 
-use crate::context::Context;
+use crate::unit::context::Context;
 use planner::peer_data::{AppData, Bootstrap, BootstrapReason, Identity, Malformed, UnitState};
 use workload::{Backend as _, Service};
 

@@ -8,8 +8,11 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::{
-    context::{Context, JujuState, PEERS, REDIS, STORAGE},
-    limits::{GOAL_STATE_TRIES, POLL_MAX},
+    unit::{
+        context::{Context, JujuState, PEERS, REDIS, STORAGE},
+        limits::{GOAL_STATE_TRIES, POLL_MAX},
+    },
+    users,
 };
 use juju::{
     Databag, Environment, HookTools, ToolError, UnitName as JujuUnit,
@@ -24,7 +27,7 @@ use planner::{
 };
 use workload::PebbleWorkload;
 
-use super::{credentials, damaged_databags, machine, relations};
+use super::{damaged_databags, machine, relations};
 
 /// Converts a unit name from Juju's type to the planner's.
 fn name(unit: &JujuUnit) -> UnitName {
@@ -148,7 +151,7 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
     damaged_databags::repair(&mut ctx, &bags.own_problems, &bags.app_problems).await;
     Box::pin(relations::read(&mut ctx, redis_relations)).await;
     ctx.juju.mine.foreign = machine::foreign(&ctx).await;
-    credentials::read(&mut ctx).await;
+    users::internal::read(&mut ctx).await;
     Ok(ctx)
 }
 

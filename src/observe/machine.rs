@@ -8,11 +8,14 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::{
-    clients::endpoint,
-    context::{Context, WORKLOAD_VARIABLE},
-    last_start::LastStart,
-    limits::SLOW_TO_LOAD_BYTES,
-    peer_tls, position, settings,
+    data::{last_start::LastStart, position},
+    settings,
+    tls::peer_tls,
+    unit::{
+        connections::endpoint,
+        context::{Context, WORKLOAD_VARIABLE},
+        limits::SLOW_TO_LOAD_BYTES,
+    },
 };
 use juju::{
     Environment,
@@ -185,7 +188,7 @@ async fn prepare(workload: &Workload) -> Result<(), WorkloadError> {
 }
 
 /// Reads the identity file next to the data, updated with the latest recorded position.
-pub(super) async fn identity(workload: &Workload) -> Option<Identity> {
+pub(crate) async fn identity(workload: &Workload) -> Option<Identity> {
     let mut identity = workload.read_identity::<Identity>().await.ok().flatten()?;
     // If the record cannot be read, the older position is still true.
     let _ = position::merge(workload, &mut identity).await;

@@ -12,7 +12,7 @@ use std::{
 use futures::future::join_all;
 use tracing::warn;
 
-use crate::context::{CLIENTS, Context, REDIS, Relation};
+use crate::unit::context::{CLIENTS, Context, REDIS, Relation};
 use juju::{Event, ToolError};
 use workload::{Backend as _, Workload};
 
@@ -153,7 +153,7 @@ fn with_same_application(relations: &BTreeMap<String, Relation>) -> BTreeSet<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::PEERS;
+    use crate::unit::context::PEERS;
 
     #[test]
     fn every_endpoint_of_the_metadata_is_asked_for() {

@@ -3,17 +3,16 @@
 use anyhow::Context as _;
 use tracing::warn;
 
-use super::{Failure, pacing::left_open};
 use crate::{
     apply,
-    context::{Context, unix_now},
-    history,
-    integrations::{monitoring, tls},
-    metrics::Facts,
-    offline,
-    schedule::ScheduledReconcile,
-    stale_primary::StalePrimary,
-    status,
+    daemons::{backups, metrics::Facts, offline},
+    data::{history, stale_primary::StalePrimary},
+    relations::monitoring,
+    status, tls,
+    unit::{
+        context::{Context, unix_now},
+        schedule::ScheduledReconcile,
+    },
 };
 use juju::hook_tools::{LogLevel, Status, StatusKind};
 use planner::{
@@ -21,6 +20,8 @@ use planner::{
     peer_data::UnitState,
 };
 use workload::Backend as _;
+
+use super::{Failure, pacing::left_open};
 
 /// Returns why a unit cannot leave now. The hook fails with it, and Juju runs it again.
 pub(super) fn refusal(me: &UnitName, plan: &Plan, failure: Option<Failure>) -> anyhow::Error {
@@ -156,9 +157,7 @@ pub(super) async fn show(
             };
             let missed = sets.iter().any(StalePrimary::may_be_missed);
             let mut unit = status::of_unit(ctx, seen, plan);
-            if unit.kind == StatusKind::Active
-                && crate::backups::is_closed(ctx.workload.as_ref()).await
-            {
+            if unit.kind == StatusKind::Active && backups::is_closed(ctx.workload.as_ref()).await {
                 unit.kind = StatusKind::Maintenance;
             }
             status::with_preserved(unit, &seen.me, missed)

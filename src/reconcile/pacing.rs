@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::limits::{LEAVE_LIMIT, POLL_MAX, POLL_MIN, RECONCILE_LIMIT, RECONCILE_LIMIT_OTHERS};
+use crate::unit::limits::{
+    LEAVE_LIMIT, POLL_MAX, POLL_MIN, RECONCILE_LIMIT, RECONCILE_LIMIT_OTHERS,
+};
 use planner::{Intent, Observation, Plan, Reason, invariants, limits::OBSERVATIONS_MAX};
 
 /// Returns what a reconcile leaves open, one line each; nothing when all is as it should be.

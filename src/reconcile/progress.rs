@@ -2,10 +2,14 @@
 
 use tokio::time::Instant;
 
-use super::Failure;
-use crate::{context::Context, limits::PROGRESS_SHOWN_EVERY, status};
+use crate::{
+    status,
+    unit::{context::Context, limits::PROGRESS_SHOWN_EVERY},
+};
 use juju::hook_tools::Status;
 use planner::{Observation, Plan, Reason};
+
+use super::Failure;
 
 /// The status that a reconcile has shown last.
 #[derive(Default)]

@@ -9,12 +9,14 @@ use tracing::{debug, info, warn};
 
 use crate::{
     apply::{self, PRIVATE},
-    clients::sentinel_client,
-    context::{Context, Relation, unix_now},
-    history,
-    integrations::{peers, valkey_client},
+    data::history,
     observe,
-    schedule::ScheduledReconcile,
+    relations::{clients, peers},
+    unit::{
+        connections::sentinel_client,
+        context::{Context, Relation, unix_now},
+        schedule::ScheduledReconcile,
+    },
 };
 use planner::{
     Intent, Observation, Plan, invariants,
@@ -95,7 +97,7 @@ impl Published {
         if *intent != Intent::Reconcile || !is_on_machine(ctx) {
             return Self(None);
         }
-        Self(valkey_client::published_host(ctx).await)
+        Self(clients::published_host(ctx).await)
     }
 
     /// Publishes a new primary without waiting for the old one, or for units that are down. If it did, it returns its
@@ -115,14 +117,13 @@ impl Published {
             return Ok(None);
         };
         let seen = observe::observe_without(ctx, Intent::Reconcile, &silent).await;
-        if seen.local.watch != Process::Running || valkey_client::primary_host(ctx, &seen).is_none()
-        {
+        if seen.local.watch != Process::Running || clients::primary_host(ctx, &seen).is_none() {
             return Ok(None);
         }
         let old = self.0.take();
-        valkey_client::answer_all(ctx, &seen).await;
+        clients::answer_all(ctx, &seen).await;
         // An answer that cannot be changed must not keep every hook from its other work.
-        if valkey_client::published_host(ctx).await == old {
+        if clients::published_host(ctx).await == old {
             return Ok(None);
         }
         let workload = apply::workload(ctx)?;

@@ -3,18 +3,19 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::job_as_json;
 use crate::{
     actions::{
         answer::Answer,
         table::{self, Table},
     },
-    backups::Job,
-    limits::{BACKUP_LIST_MAX, BACKUP_TEXT_MAX, BACKUP_WINDOWS_MAX},
+    daemons::backups::Job,
+    unit::limits::{BACKUP_LIST_MAX, BACKUP_TEXT_MAX, BACKUP_WINDOWS_MAX},
 };
 use backup::{Backup, Catalog, Occasion};
 use juju::limits::HOOK_TOOL_ARGUMENT_BYTES_MAX;
 use planner::{bytes, one_line};
+
+use super::job_as_json;
 
 /// Room for the name of the result in front of a page.
 const NAME_BYTES_MAX: usize = 20;

@@ -209,7 +209,7 @@ fn known_vulnerabilities_of_all_units_are_reported() {
         &planner::fixture::seen("me=0 0:P 1:R 2:R"),
         &Probes::default(),
     );
-    let services = kubernetes_services::Findings {
+    let services = pods::services::Findings {
         wrong: Vec::new(),
         advice: found,
     };

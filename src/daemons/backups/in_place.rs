@@ -1,0 +1,224 @@
+//! Restores without memory for two data sets: shut clients out, preserve, empty, load. Undoes that after an interruption.
+//!
+//! Keys in the data say how far it has come; see [`valkey::import::InPlace`]. The watcher of each unit shuts its clients
+//! out while they exist, and the backup service of any unit can go back to the previous data.
+
+use std::fmt::Write as _;
+
+use anyhow::{Context as _, ensure};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::unit::limits::{
+    BACKUP_PAUSE_MIN, BACKUP_POLL, RESTORE_CLOSE_LIMIT, RESTORE_UNDO_RETRY_MAX,
+};
+use backup::{Backup, Catalog, Store, parse_id};
+use valkey::{
+    ServerClient,
+    import::{DataClient, InPlace, Stage, access},
+    rdb::{Reader, Summary},
+};
+
+use super::{
+    Closure, File as _,
+    restore::{self, Download},
+    room::Room,
+    service::{Worker, text_of},
+};
+
+/// Replaces the data with a snapshot that has been checked. Returns the end of the report.
+pub(super) async fn replace(
+    worker: &Worker,
+    primary: &ServerClient,
+    claim: &InPlace<'_>,
+    room: &Room,
+    content: &Summary,
+    snapshot: Reader<'_>,
+) -> anyhow::Result<String> {
+    let target = DataClient::of_server(primary);
+    worker.progress("shutting clients out");
+    let servers = with_replicas(worker, primary).await?;
+    close(claim, &servers).await?;
+    let previous = match claim.stage().await? {
+        // What an interrupted restore has left is worth nothing.
+        Some(Stage::Partial(previous)) => {
+            worker.job(|job| job.backup = parse_id(&previous));
+            previous
+        }
+        _ => preserve(worker, &target).await?,
+    };
+
+    worker.job(|job| job.emptied = true);
+    worker.save().await?;
+    let limit = room.memory.in_place_limit_bytes(room.data_bytes);
+    claim
+        .load(&previous, content, Some(snapshot), limit)
+        .await?;
+    let loaded = target.content().await?;
+    worker.job(|job| job.switched = true);
+    worker.save().await?;
+    let replicas = restore::streaming_replicas(primary).await?;
+    claim.complete().await?;
+    restore::confirm(&target, replicas).await?;
+    claim.open().await?;
+    worker.progress("letting clients in");
+    await_open(&servers).await;
+
+    let mut report = restore::report(loaded.total(), parse_id(&previous));
+    // The data is restored, whether or not the primary still answers.
+    let now = target.content().await.unwrap_or_else(|_| loaded.clone());
+    match now.evicted_keys.saturating_sub(loaded.evicted_keys) {
+        0 if now.counted_bytes() <= room.memory.ceiling_bytes => {}
+        0 => {
+            report
+                .push_str("; the data fills `maxmemory`, so writes are refused: raise the option");
+        }
+        keys => {
+            // Writing to a string cannot fail.
+            let _ = write!(
+                report,
+                "; the data fills `maxmemory`, so {keys} keys have been evicted since: raise the option"
+            );
+        }
+    }
+    Ok(report)
+}
+
+/// Connects to the replicas that follow the primary. Any other one shuts its clients out once it has caught up.
+async fn with_replicas(
+    worker: &Worker,
+    primary: &ServerClient,
+) -> anyhow::Result<Vec<ServerClient>> {
+    let mut servers = vec![primary.clone()];
+    for replica in primary.info().await?.replicas {
+        if replica.is_streaming() {
+            servers.push(worker.server(replica.address.host()).await?);
+        }
+    }
+    Ok(servers)
+}
+
+/// Has the clients of these servers shut out.
+async fn close(claim: &InPlace<'_>, servers: &[ServerClient]) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    loop {
+        let mut open = None;
+        for server in servers {
+            if !server.is_closed().await? {
+                open = Some(server);
+            }
+        }
+        if claim.close().await? && open.is_none() {
+            return Ok(());
+        }
+        ensure!(
+            begun.elapsed() < RESTORE_CLOSE_LIMIT,
+            "{} does not shut its clients out: see the log of its watcher",
+            open.unwrap_or(&servers[0]).endpoint()
+        );
+        sleep(BACKUP_POLL).await;
+    }
+}
+
+/// Waits until clients can use the data. A unit that is late does not make the restore a failure.
+async fn await_open(servers: &[ServerClient]) {
+    let begun = Instant::now();
+    for server in servers {
+        while begun.elapsed() < RESTORE_CLOSE_LIMIT
+            && (server.acl_list().await).is_ok_and(|users| access::is_restoring(&users))
+        {
+            sleep(BACKUP_POLL).await;
+        }
+    }
+}
+
+/// Backs up the present data, and reads that backup, which will be its only copy. Returns its id, or nothing without data.
+async fn preserve(worker: &Worker, target: &DataClient) -> anyhow::Result<String> {
+    let Some(id) = restore::preserve(worker, target).await? else {
+        return Ok(String::new());
+    };
+    let checked = async {
+        let (store, backup) = find(worker, &id.to_string()).await?;
+        Download::new(worker, &store, &backup).check().await
+    };
+    checked
+        .await
+        .with_context(|| format!("cannot read backup {id} of the present data"))?;
+    Ok(id.to_string())
+}
+
+async fn find(worker: &Worker, id: &str) -> anyhow::Result<(Store, Backup)> {
+    let store = worker.setup().store.patient()?;
+    let id = parse_id(id).context("the name of its backup is damaged")?;
+    let catalog = Catalog::default().update(&store).await?;
+    let backup = catalog.backup(id).map_err(anyhow::Error::msg)?.clone();
+    Ok((store, backup))
+}
+
+/// Undoes interrupted restores of any unit, until the future is dropped.
+pub(super) async fn recover(worker: &Worker) {
+    let mut pause = BACKUP_PAUSE_MIN;
+    loop {
+        sleep(pause).await;
+        let trouble = Box::pin(take_over(worker))
+            .await
+            .err()
+            .map(|it| text_of(&it));
+        pause = match &trouble {
+            None => BACKUP_PAUSE_MIN,
+            Some(error) => {
+                warn!(error, "Cannot go back to the previous data");
+                (pause * 2).min(RESTORE_UNDO_RETRY_MAX)
+            }
+        };
+        let mut state = worker.state.borrow_mut();
+        (state.is_undoing, state.undo_trouble) = (false, trouble);
+    }
+}
+
+async fn take_over(worker: &Worker) -> anyhow::Result<()> {
+    if Closure::read(&worker.workload).await.is_none() {
+        return Ok(());
+    }
+    // Without a primary, the status has more urgent things to say.
+    let Ok((primary, _)) = worker.primary().await else {
+        return Ok(());
+    };
+    if primary.restore_stage().await?.is_none() {
+        return Ok(());
+    }
+    let target = DataClient::of_server(&primary);
+    match InPlace::take_over(&target).await? {
+        Some(claim) => {
+            claim
+                .holding(Box::pin(undo(worker, &primary, &claim)))
+                .await
+        }
+        None => Ok(()),
+    }
+}
+
+async fn undo(worker: &Worker, primary: &ServerClient, claim: &InPlace<'_>) -> anyhow::Result<()> {
+    if let Some(Stage::Partial(previous)) = claim.stage().await? {
+        warn!(
+            previous,
+            "A restore in place was interrupted; going back to the previous data"
+        );
+        worker.state.borrow_mut().is_undoing = true;
+        close(claim, std::slice::from_ref(primary)).await?;
+        // No limit: the servers have had this data.
+        if previous.is_empty() {
+            claim.load("", &Summary::default(), None, u64::MAX).await?;
+        } else {
+            let (store, backup) = find(worker, &previous).await?;
+            let mut download = Download::new(worker, &store, &backup);
+            let content = download.check().await?;
+            let snapshot = Some(download.reader("copied"));
+            claim.load(&previous, &content, snapshot, u64::MAX).await?;
+        }
+        claim.complete().await?;
+    }
+    claim.open().await?;
+    info!("Ended an interrupted restore in place");
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! What runs without a hook: the watcher, the backup service, and the commands before a start and at a shutdown.
+
+pub mod backups;
+pub(crate) mod metrics;
+pub mod offline;
+pub(crate) mod supervise;
+pub(crate) mod units;
+pub(crate) mod wake;
+pub mod watcher;

@@ -1,0 +1,95 @@
+//! Measures how long a failover took, on the unit that it promotes.
+//!
+//! Even without clients, a primary sends its replicas the Sentinels' messages more than once per second. The offset of a
+//! replica therefore stands still from the failure on. A primary with a full disk goes on sending them, and only
+//! Sentinel knows since when it has failed.
+
+use std::{cell::Cell, time::Duration};
+
+use tracing::warn;
+
+use crate::{
+    data::history::Promotion,
+    unit::{connections::sentinel_client, context::unix_now},
+};
+use valkey::{
+    Credentials, Role,
+    events::{InstanceEvent, InstanceKind, SentinelEvent},
+};
+use workload::{Backend as _, Workload, machine::running_time};
+
+use super::local_server::{Heard, News};
+
+/// Since when the local Sentinel considers the primary down.
+#[derive(Default)]
+pub(super) struct Outage(Cell<Option<Duration>>);
+
+impl Outage {
+    /// Follows an announcement of the Sentinel at `address`.
+    pub(super) fn note(&self, event: &SentinelEvent, address: &str) {
+        match event {
+            SentinelEvent::Instance {
+                what,
+                kind: InstanceKind::Primary,
+                ..
+            } => match what {
+                InstanceEvent::SubjectivelyDown => self.0.set(Some(running_time())),
+                InstanceEvent::SubjectivelyUp | InstanceEvent::Reset => self.clear(),
+                _ => {}
+            },
+            SentinelEvent::SwitchPrimary { to, .. } if to.host() != address => self.clear(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.set(None);
+    }
+
+    /// Ends the outage, and returns when it began: the detection time before Sentinel announced it.
+    async fn take(&self, address: &str, credentials: &Credentials) -> Option<Duration> {
+        let announced = self.0.take()?;
+        let sentinel = sentinel_client(address, credentials).await.ok()?;
+        let detection = Duration::from_millis(sentinel.primary().await.ok()??.down_after_ms);
+        announced.checked_sub(detection)
+    }
+}
+
+/// Records each promotion of the local server for the failover history, for as long as this future is polled.
+pub(super) async fn measure(
+    workload: &Workload,
+    address: &str,
+    credentials: &Credentials,
+    mut news: News,
+    outage: &Outage,
+) {
+    // The offset of the replica, and when it got there.
+    let mut received = None;
+    loop {
+        let Heard::Answer(answer) = news.next().await else {
+            continue;
+        };
+        let (info, now) = (&answer.info, running_time());
+        if info.role == Role::Replica {
+            if received.is_none_or(|(offset, _)| offset != info.offset) {
+                received = Some((info.offset, now));
+            }
+        } else if let Some((_, since)) = received.take() {
+            let failed = outage.take(address, credentials).await;
+            let since = failed.unwrap_or(since).min(since);
+            let promotion = Promotion {
+                history: info.replid.clone(),
+                at: unix_now(),
+                silence_ms: u64::try_from(now.saturating_sub(since).as_millis())
+                    .unwrap_or(u64::MAX),
+            };
+            let bytes = serde_json::to_vec(&promotion).unwrap_or_default();
+            if let Err(error) = workload
+                .write(&workload.layout().promotion(), &bytes, 0o600)
+                .await
+            {
+                warn!(error = %error, "Cannot record how long the failover took");
+            }
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The local data set, and the records that the unit keeps about it.
+
+pub(crate) mod files;
+pub mod history;
+pub(crate) mod last_start;
+pub(crate) mod memory;
+pub mod position;
+pub mod stale_primary;

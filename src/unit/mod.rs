@@ -1,0 +1,7 @@
+//! What every part of the charm uses: the context of a run, connections, limits and logging.
+
+pub mod connections;
+pub mod context;
+pub mod limits;
+pub mod logging;
+pub mod schedule;

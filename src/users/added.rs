@@ -1,0 +1,440 @@
+//! Handles changes that people make on running servers. Users are kept and copied to all units, changed settings are
+//! reported.
+//!
+//! Without this, a program would be locked out unexpectedly when its user disappears after a restart or a failover. The
+//! charm therefore copies the users that people add on the primary to the other units, and to the ACL file from which
+//! each server starts. Users that people add on a Sentinel stay on that one, also after a restart. Settings that have an
+//! option are reset. Other settings last until the server restarts, and the status says so.
+
+use std::{collections::BTreeMap, path::Path};
+
+use anyhow::Context as _;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use crate::{
+    apply,
+    observe::within_limit,
+    settings,
+    status::Note,
+    unit::{
+        connections::server_client,
+        context::{Context, shown},
+    },
+};
+use planner::{Observation, peer_data::UnitState};
+use valkey::{
+    ServerClient,
+    configuration::{PeerTls, added_users, is_client_user, is_declared, tls_settings, user_in},
+    import::access::is_restoring,
+};
+use workload::{Backend as _, Workload};
+
+use super::{sentinel_file, server_file};
+
+/// The settings of a server when the charm saw it for the first time after its start.
+#[derive(Debug, Serialize, Deserialize)]
+struct Started {
+    /// ID of the server process.
+    run_id: String,
+    /// All settings except passwords.
+    settings: BTreeMap<String, String>,
+}
+
+/// Parts of the names of settings that change during normal operation, and not by hand.
+const OPERATIONAL: [&str; 10] = [
+    "auth",
+    "pass",
+    "user",
+    "slave",
+    "master",
+    "replicaof",
+    "replica-priority",
+    "min-replicas",
+    "appendonly",
+    // The older name of `busy-reply-threshold`.
+    "lua-time-limit",
+];
+
+/// Content of the marker file on a unit that was the primary.
+const WAS_PRIMARY: &[u8] = b"yes";
+
+/// Keeps the users that people have added, and finds the settings that they have changed.
+///
+/// Failures are logged, and do not stop anything.
+pub async fn keep(ctx: &mut Context, seen: &Observation) {
+    let ready = seen
+        .server(&seen.me)
+        .is_some_and(|server| server.loading.is_none());
+    if !ready || seen.mine().data.state != UnitState::Member || seen.mine().dying {
+        return;
+    }
+    match keep_users(ctx, seen).await {
+        Ok(notes) => ctx.notes.extend(notes),
+        Err(error) => {
+            warn!(
+                error = format!("{error:#}"),
+                "Cannot update the users of the server"
+            );
+            ctx.notes
+                .push(Note::problem("cannot update the users: see the log").until_solved());
+        }
+    }
+    if seen.monitor(&seen.me).is_some()
+        && let Err(error) = sentinel_file::keep_sentinel_users(ctx).await
+    {
+        warn!(
+            error = format!("{error:#}"),
+            "Cannot update the users of Sentinel"
+        );
+    }
+    match changed_settings(ctx).await {
+        Ok(changed) if changed.is_empty() => ctx.manual_settings = None,
+        Ok(changed) => {
+            let names = changed.join(", ");
+            ctx.manual_settings = Some(format!(
+                "set by hand until the server's next start: {names}"
+            ));
+        }
+        Err(error) => warn!(
+            error = format!("{error:#}"),
+            "Cannot check for changed settings"
+        ),
+    }
+}
+
+/// Restores the charm's own users, and returns a note for each one that the server refuses.
+async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<Vec<Note>> {
+    let server = server_client(&ctx.juju.address, apply::credentials(ctx)?).await?;
+    let found = server.acl_list().await?;
+    if is_restoring(&found) {
+        return Ok(Vec::new());
+    }
+    server_file::complete_users(ctx, &server).await?;
+    let kept = server_file::kept_users(ctx)?;
+    let refused = server_file::offer_users(&server, kept.lines()).await?;
+    let notes = refused.iter().map(|(line, why)| {
+        Note::problem(format!(
+            "the server refuses user {}: {}",
+            user_in(line),
+            shown(why)
+        ))
+    });
+    let notes = notes.collect();
+    keep_added_users(ctx, seen, &server, &found, &kept).await?;
+    Ok(notes)
+}
+
+/// Copies the users that people have added on the primary to all units and their ACL files. The server had the users
+/// in `found` before it got those in `kept`.
+async fn keep_added_users(
+    ctx: &Context,
+    seen: &Observation,
+    server: &ServerClient,
+    found: &str,
+    kept: &str,
+) -> anyhow::Result<()> {
+    let own = server.acl_list().await?;
+    if is_restoring(&own) {
+        return Ok(());
+    }
+    let file = server_file::read_server_users(ctx).await?;
+    // The first line is that of `default`.
+    let changes_default = kept.lines().next() != file.lines().next();
+    for name in server_file::users_to_delete(ctx, &file, &own).await {
+        server.delete_user(name).await?;
+        info!(user = name, "Deleted a user that no program needs any more");
+    }
+    let declared = &ctx.juju.app_wanted.declared_users;
+    let changed: Vec<&str> = found
+        .lines()
+        .filter(|line| !own.lines().any(|correct| correct == *line) && !is_declared(line))
+        .map(user_in)
+        .filter(|name| !is_client_user(name) && !declared.contains_key(*name))
+        .filter(|name| *name != "default" || !changes_default)
+        .collect();
+    if !changed.is_empty() {
+        warn!(
+            users = changed.join(", "),
+            "Restored users of the charm that had been changed"
+        );
+    }
+    let Some(primary) = seen.primary() else {
+        // The next primary has these users in its own ACL file.
+        return Ok(());
+    };
+    let workload = ctx.workload.as_ref().context("there is no storage")?;
+    let marker = workload.layout().users_led();
+    let was_primary = workload.read(&marker).await?.as_deref() == Some(WAS_PRIMARY);
+    let here = added_users(&own);
+    let compared = compared_users(workload).await;
+    let known = added_users(&compared);
+    if primary == seen.me {
+        if here != known {
+            copy_to_others(ctx, seen, &own, &known).await;
+        }
+        save(ctx, workload, &here).await?;
+        if !was_primary {
+            workload.write(&marker, WAS_PRIMARY, 0o600).await?;
+        }
+        return Ok(());
+    }
+    let host = seen
+        .host_of(&primary)
+        .context("the primary has no address")?;
+    let (there, theirs) = within_limit(false, async {
+        let there = server_client(host, apply::credentials(ctx)?).await?;
+        let theirs = there.acl_list().await?;
+        Ok((there, theirs))
+    })
+    .await?;
+    if is_restoring(&theirs) {
+        return Ok(());
+    }
+    let Merged {
+        mut all,
+        new,
+        mut deleted,
+    } = merge(&here, &added_users(&theirs), &known, was_primary);
+    // If this takes too long, the next hook goes on with the rest.
+    within_limit(false, async {
+        for line in new {
+            there.set_users(line).await?;
+            info!(
+                user = user_in(line),
+                "Copied a user to the new primary that was added here while this unit was the primary"
+            );
+        }
+        Ok(())
+    })
+    .await?;
+    let mut refused = Vec::new();
+    for line in all.iter().filter(|line| !here.contains(line)) {
+        // An older server may not support what a newer one writes, and would not start with such a line in its ACL
+        // file.
+        if let Err(error) = server.set_users(line).await {
+            warn!(
+                user = user_in(line),
+                error = %error,
+                "Cannot copy a user from the primary"
+            );
+            refused.push(*line);
+            continue;
+        }
+        info!(user = user_in(line), "Copied a user from the primary");
+    }
+    // A user that the primary has may be declared now, and this unit does not know that yet.
+    deleted.retain(|name| !theirs.lines().any(|line| user_in(line) == *name));
+    delete_users(server, &deleted, &known).await?;
+    all.retain(|line| !refused.contains(line));
+    save(ctx, workload, &all).await?;
+    if was_primary {
+        workload.write(&marker, b"", 0o600).await?;
+    }
+    Ok(())
+}
+
+/// Returns the users as the last hook left them. The ACL file says that only if nobody has run `ACL SAVE` since.
+pub(crate) async fn compared_users(workload: &Workload) -> String {
+    let layout = workload.layout();
+    for path in [layout.compared_users(), layout.server_users()] {
+        if let Ok(Some(bytes)) = workload.read(&path).await {
+            return String::from_utf8_lossy(&bytes).into_owned();
+        }
+    }
+    String::new()
+}
+
+/// Writes the users that people have added to the ACL file, and records them as compared.
+async fn save(ctx: &Context, workload: &Workload, added: &[&str]) -> anyhow::Result<()> {
+    server_file::write_server_users(ctx, added).await?;
+    let (path, text) = (workload.layout().compared_users(), added.join("\n"));
+    if workload.read(&path).await?.as_deref() != Some(text.as_bytes()) {
+        workload
+            .write(&path, text.as_bytes(), apply::PRIVATE)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Deletes users that the primary does not have. The ones that are not `known` were never there.
+async fn delete_users(
+    server: &ServerClient,
+    deleted: &[&str],
+    known: &[&str],
+) -> anyhow::Result<()> {
+    for name in deleted {
+        server.delete_user(name).await?;
+        if known.iter().any(|line| user_in(line) == *name) {
+            info!(user = name, "Deleted a user that the primary does not have");
+        } else {
+            warn!(
+                user = name,
+                "Deleted a user that was created on this replica: declare it in the secret of option `users`, or create it \
+                 on the primary"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Copies changes of users from the primary to the other units immediately, so that the next primary has them.
+///
+/// Units that do not answer copy the changes in their own next hook.
+async fn copy_to_others(ctx: &Context, seen: &Observation, own: &str, known: &[&str]) {
+    let members = seen.other_members();
+    let here = &added_users(own);
+    let copied = members.iter().map(|unit| {
+        within_limit(false, async move {
+            let host = seen.host_of(unit).context("it has no address")?;
+            let server = server_client(host, apply::credentials(ctx)?).await?;
+            for line in here.iter().filter(|line| !known.contains(line)) {
+                server.set_users(line).await?;
+            }
+            // A user that is declared now is still here.
+            let is_here = |name| own.lines().any(|line| user_in(line) == name);
+            for name in known.iter().map(|line| user_in(line)) {
+                if !is_here(name) {
+                    server.delete_user(name).await?;
+                }
+            }
+            Ok(())
+        })
+    });
+    for (unit, copied) in members.iter().zip(join_all(copied).await) {
+        if let Err(error) = copied {
+            warn!(%unit, error = format!("{error:#}"), "Cannot copy manually added users to this unit yet");
+        }
+    }
+}
+
+/// How to update the users on a unit that is not the primary.
+#[derive(Debug, PartialEq, Eq)]
+struct Merged<'a> {
+    /// ACL lines of all users that should exist.
+    all: Vec<&'a str>,
+    /// ACL lines of users that the primary lacks and has to get.
+    new: Vec<&'a str>,
+    /// Names of users that were deleted on the primary.
+    deleted: Vec<&'a str>,
+}
+
+/// Compares the local users with those on the primary, `theirs`.
+///
+/// A user that only exists on this unit was deleted on the primary. The exception is a user that was added here after
+/// the last check, while this unit was the primary. This user is not among those `known`, and no other unit has it.
+fn merge<'a>(
+    here: &[&'a str],
+    theirs: &[&'a str],
+    known: &[&str],
+    was_primary: bool,
+) -> Merged<'a> {
+    let has = |lines: &[&str], name: &str| lines.iter().any(|line| user_in(line) == name);
+    let missing = here.iter().filter(|line| !has(theirs, user_in(line)));
+    let (new, deleted): (Vec<&str>, Vec<&str>) =
+        missing.partition(|line| was_primary && !has(known, user_in(line)));
+    Merged {
+        all: theirs.iter().chain(&new).copied().collect(),
+        new,
+        deleted: deleted.into_iter().map(user_in).collect(),
+    }
+}
+
+/// Returns the names of settings that were changed since the server started and that no option resets.
+async fn changed_settings(ctx: &Context) -> anyhow::Result<Vec<String>> {
+    let workload = ctx.workload.as_ref().context("there is no storage")?;
+    let server = server_client(&ctx.juju.address, apply::credentials(ctx)?).await?;
+    let run_id = server.info().await?.run_id;
+    let managed = settings::wanted(ctx).await.runtime;
+    let path = Path::new("");
+    let peers = PeerTls {
+        authorities: path.into(),
+        client_file: path.into(),
+        on: true,
+    };
+    let of_tls = tls_settings(path, Some(&peers), None, 0);
+    let is_operational = |name: &str| {
+        of_tls.iter().any(|(it, _)| *it == name)
+            || OPERATIONAL.iter().any(|part| name.contains(part))
+    };
+    let mut now = server.config_get(&["*"]).await?;
+    now.retain(|name, _| !is_operational(name) && !managed.contains_key(name));
+    match started(workload).await {
+        Some(started) if started.run_id == run_id => Ok(differing(&started.settings, &now)),
+        _ => {
+            let started = Started {
+                run_id,
+                settings: now,
+            };
+            let path = workload.layout().server_settings();
+            workload
+                .write(&path, &serde_json::to_vec(&started)?, 0o600)
+                .await?;
+            Ok(Vec::new())
+        }
+    }
+}
+
+async fn started(workload: &Workload) -> Option<Started> {
+    let path = workload.layout().server_settings();
+    let bytes = workload.read(&path).await.ok().flatten()?;
+    serde_json::from_slice(&bytes).ok()
+}
+
+/// Returns the names of settings whose values differ. A setting that only exists on one side has gained or lost an
+/// option.
+fn differing(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) -> Vec<String> {
+    now.iter()
+        .filter(|(name, value)| before.get(*name).is_some_and(|before| before != *value))
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_is_deleted_only_if_the_primary_had_it() {
+        let (old, new) = ("user old on", "user new on");
+        for (here, theirs, known, was_primary, all, given, deleted) in [
+            // Deleted on the primary.
+            (
+                &[old][..],
+                &[][..],
+                &[old][..],
+                false,
+                &[][..],
+                &[][..],
+                &["old"][..],
+            ),
+            (&[old], &[], &[old], true, &[], &[], &["old"]),
+            // Added here, and then the primary changed before the charm noticed.
+            (&[old, new], &[old], &[old], true, &[old, new], &[new], &[]),
+            // Copied here by the primary, and deleted there before this unit checked.
+            (&[new], &[], &[], false, &[], &[], &["new"]),
+            // Changed on the primary.
+            (
+                &[old],
+                &["user old off"],
+                &[old],
+                true,
+                &["user old off"],
+                &[],
+                &[],
+            ),
+        ] {
+            let expected = Merged {
+                all: all.to_vec(),
+                new: given.to_vec(),
+                deleted: deleted.to_vec(),
+            };
+            assert_eq!(
+                merge(here, theirs, known, was_primary),
+                expected,
+                "{here:?} {theirs:?}"
+            );
+        }
+    }
+}
