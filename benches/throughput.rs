@@ -1,5 +1,5 @@
 //! Measures how many requests per second clients get from the server of a unit, with and without TLS, compared with a
-//! server that somebody starts plain server with the same persistence. Prints the rows of `docs/benchmarks.md`.
+//! plain server with the same persistence. Prints the rows of `docs/benchmarks.md`.
 //!
 //! ```console
 //! $ cargo bench --bench throughput
@@ -24,7 +24,7 @@ const ROUNDS: usize = 15;
 /// Port of the unit's server for connections with TLS.
 const TLS_PORT: u16 = 6380;
 
-/// Ports of the server that is started plain server, on the unit's address: without and with TLS.
+/// Ports of the plain server, on the unit's address: without and with TLS.
 const BARE: [u16; 2] = [7379, 7380];
 
 /// Settings that decide what a request costs. Both servers have the same.
@@ -82,7 +82,9 @@ fn main() {
             }
         }
     }
-    println!("| command | connection | unit | plain server | unit / by hand |\n|---|---|---|---|---|");
+    println!(
+        "| command | connection | unit | plain server | unit / plain server |\n|---|---|---|---|---|"
+    );
     for ((command, tls), pairs) in measured {
         let median = |value: fn(&[f64; 2]) -> f64| {
             let mut values: Vec<f64> = pairs.iter().map(value).collect();

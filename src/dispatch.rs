@@ -5,10 +5,11 @@ use tokio::sync::Notify;
 use tracing::{debug, error, info, warn};
 
 use crate::{
-    actions, apply, install, observe, reconcile, removal,
+    actions, apply, begin, install, observe, reconcile, removal,
     unit::{
-        context::{Context, STORAGE},
+        context::{self, Context, STORAGE},
         logging,
+        note::Note,
     },
     users,
 };
@@ -89,7 +90,7 @@ async fn react(env: Environment, tools: HookTools, event: &Event) -> anyhow::Res
     if let Event::SecretRemove(secret) = event {
         return remove_revision(&tools, secret).await;
     }
-    let mut ctx = observe::begin(env, tools).await?;
+    let mut ctx = begin::run(env, tools).await?;
     note_related_endpoints(&ctx).await;
     forward_service_logs(&ctx, event).await;
     match event {
@@ -106,8 +107,10 @@ async fn react(env: Environment, tools: HookTools, event: &Event) -> anyhow::Res
             Ok(())
         }
         _ => {
-            prepare(&mut ctx, event).await?;
-            reconcile::run(&mut ctx, Intent::Reconcile).await.map(drop)
+            let notes = prepare(&mut ctx, event).await?;
+            reconcile::run_with(&mut ctx, Intent::Reconcile, notes)
+                .await
+                .map(drop)
         }
     }
 }
@@ -124,7 +127,7 @@ async fn note_related_endpoints(ctx: &Context) {
         let text = endpoints.join("\n").into_bytes();
         let known = workload.read(&path).await.ok().flatten();
         if known.as_ref() == Some(&text)
-            || workload.write(&path, &text, apply::PRIVATE).await.is_ok()
+            || workload.write(&path, &text, context::PRIVATE).await.is_ok()
         {
             return;
         }
@@ -136,7 +139,7 @@ async fn note_related_endpoints(ctx: &Context) {
 }
 
 /// Brings what runs the processes up to date: the watcher, the installed server, the services, the passwords.
-async fn prepare(ctx: &mut Context, event: &Event) -> anyhow::Result<()> {
+async fn prepare(ctx: &mut Context, event: &Event) -> anyhow::Result<Vec<Note>> {
     let upgraded = matches!(event, Event::UpgradeCharm);
     if upgraded {
         // The watcher would go on as the old program, which the upgrade has replaced.
@@ -145,8 +148,7 @@ async fn prepare(ctx: &mut Context, event: &Event) -> anyhow::Result<()> {
     } else {
         apply::refresh_watch(ctx).await?;
     }
-    ctx.missing = install::ensure(ctx, event).await?;
-    ctx.warning = observe::warning(ctx).await;
+    let missing = install::ensure(ctx, event).await?;
     if let Err(error) = apply::renew_unit_files(ctx, upgraded).await {
         // Running processes are not affected, and each unit file is also written before its next start.
         warn!(
@@ -155,7 +157,7 @@ async fn prepare(ctx: &mut Context, event: &Event) -> anyhow::Result<()> {
         );
     }
     users::rotation::apply_users(ctx).await;
-    Ok(())
+    Ok(Vec::from_iter(missing.map(Note::no_server)))
 }
 
 /// Removes a revision of a secret that no unit reads any more.
@@ -222,7 +224,7 @@ async fn forward_service_logs(ctx: &Context, event: &Event) {
 ///
 /// When Juju cannot be asked: run it through `juju exec --unit`.
 pub async fn explain(env: Environment) -> anyhow::Result<()> {
-    let ctx = observe::begin(env, HookTools::new()).await.context(
+    let ctx = begin::run(env, HookTools::new()).await.context(
         "cannot ask Juju; run this through `juju exec --unit NAME -- ./bin/valkey-operator plan`",
     )?;
     let seen = observe::observe(&ctx, Intent::Reconcile).await;

@@ -2,16 +2,30 @@
 //!
 //! `tests/interface/declared/library.rs` names all of them.
 
+#![allow(clippy::missing_errors_doc, reason = "they only forward")]
+
+use crate::{pods::services::Services, unit::context::Context};
+use ::planner::Observation;
+
 pub use ::juju;
 pub use ::kubernetes;
 
 pub use crate::{
+    begin::run as begin,
     daemons::{backups, offline, watcher},
     data::{history, position, stale_primary},
-    unit::{connections as clients, context, limits as limits_at_root, logging, schedule},
+    unit::{connections as clients, limits as limits_at_root, logging, schedule},
 };
 
+pub mod context {
+    pub use crate::unit::{context::*, juju_state::*, watch_file::*};
+}
+
 pub mod apply {
+    pub use crate::apply::{
+        keep_watching_if_active as watch_who_still_serves, update_sentinel_settings as take_up,
+    };
+    pub use crate::tls::members::set_failover_timeout as set_patience;
     pub use crate::users::{
         sentinel_file::{
             keep_sentinel_users, kept_sentinel_users, read_sentinel_users, write_sentinel_users,
@@ -23,15 +37,96 @@ pub mod apply {
     };
 }
 
+pub mod tls {
+    pub use crate::tls::announcement::{announce, is_announced, secret_content as announcement};
+
+    pub async fn keep(ctx: &mut super::Context, seen: &super::Observation) {
+        crate::tls::reconcile(ctx, seen).await;
+    }
+}
+
+/// These functions do their work as before. What they have to say is only returned by their successors.
 pub mod integrations {
-    pub use crate::{
-        pods::services as kubernetes_services,
-        relations::{
-            backup_store, clients as valkey_client, monitoring, peers, redis as redis_interface,
-        },
-        tls,
-        users::{added as manual_changes, exposed as exposed_passwords, rotation as credentials},
-    };
+    pub use crate::{relations::peers, tls};
+
+    pub mod backup_store {
+        pub use crate::apply::stop_backup as stop;
+
+        pub async fn keep(ctx: &mut crate::former_paths::Context) -> anyhow::Result<()> {
+            crate::relations::backup_store::reconcile(ctx)
+                .await
+                .map(drop)
+        }
+    }
+
+    pub mod credentials {
+        pub use crate::users::rotation::apply_users;
+
+        pub async fn advance_users(ctx: &mut crate::former_paths::Context) -> anyhow::Result<()> {
+            let wanted = ctx.requested_credentials.clone();
+            crate::users::rotation::advance(ctx, wanted).await.map(drop)
+        }
+    }
+
+    pub mod exposed_passwords {
+        use crate::former_paths::{Context, Observation};
+        pub use crate::users::exposed::record;
+
+        pub async fn replace(ctx: &mut Context, seen: &Observation) {
+            let wanted = crate::users::exposed::replacement(ctx, seen, &mut Vec::new()).await;
+            ctx.requested_credentials = wanted.or(ctx.requested_credentials.take());
+        }
+    }
+
+    pub mod kubernetes_services {
+        use crate::former_paths::{Context, Observation};
+        pub use crate::pods::services::{Findings, check, wanted};
+
+        pub async fn keep(ctx: &mut Context, seen: &Observation) {
+            let again = async || crate::observe::observe(ctx, seen.intent.clone()).await;
+            crate::pods::services::reconcile(ctx, seen, again).await;
+        }
+    }
+
+    pub mod manual_changes {
+        use crate::former_paths::{Context, Observation};
+
+        pub async fn keep(ctx: &mut Context, seen: &Observation) {
+            crate::users::added::reconcile(ctx, seen).await;
+        }
+    }
+
+    pub mod monitoring {
+        pub use crate::settings::listener;
+
+        pub async fn keep(ctx: &mut crate::former_paths::Context) -> anyhow::Result<()> {
+            crate::relations::monitoring::reconcile(ctx).await.map(drop)
+        }
+    }
+
+    pub mod redis_interface {
+        use crate::former_paths::{Context, Observation, Services};
+
+        pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
+            crate::relations::redis::reconcile(ctx, seen, Services::Unknown)
+                .await
+                .map(drop)
+        }
+    }
+
+    pub mod valkey_client {
+        pub use crate::actions::client_passwords::change_passwords;
+        use crate::former_paths::{Context, Observation, Services};
+        pub use crate::relations::publish::{
+            follow_primary, names_previous_primary as names_former_primary,
+        };
+
+        pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
+            crate::relations::clients::reconcile(ctx, seen, Services::Unknown)
+                .await
+                .map(drop)
+        }
+    }
 }
 
 pub mod charm {

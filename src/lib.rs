@@ -6,6 +6,7 @@
 
 pub mod actions;
 pub mod apply;
+pub mod begin;
 pub mod daemons;
 pub mod data;
 pub mod dispatch;

@@ -5,10 +5,11 @@
 //!    ↑                                              │  until nothing is left to do,
 //!    └──────────────────────────────────────────────┘  a later hook is needed, or time is up
 //!                                                       ↓
-//!                         integrations ──→ leader's decisions ──→ databags ──→ next wake-up ──→ statuses
+//!                         concerns ──→     leader's decisions ──→ databags ──→ next wake-up ──→ statuses
 //! ```
 //!
-//! [`planner::plan`] makes every decision about servers and Sentinels; `observe` only reads, `apply` only acts.
+//! The [`planner`] makes the decisions; `observe` only reads, and `apply` only acts. Each concern returns [`Note`]s, from
+//! which the statuses and the next wake-up are made.
 
 mod outcome;
 pub mod pacing;
@@ -24,9 +25,13 @@ use crate::{
     data::{self, memory},
     observe,
     pods::{self, name_service, place, rolling_update},
-    relations::{backup_store, clients, monitoring, peers, redis},
-    tls,
-    unit::{context::Context, limits::RECONCILE_LIMIT},
+    relations::{backup_store, clients, monitoring, peers, publish, redis},
+    settings, status, tls,
+    unit::{
+        context::Context,
+        limits::RECONCILE_LIMIT,
+        note::{Note, Recheck},
+    },
     users,
 };
 use juju::ToolError;
@@ -69,6 +74,15 @@ enum Settled {
 ///
 /// When a hook tool fails, a plan would break an invariant, or a unit cannot leave without losing data.
 pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
+    run_with(ctx, intent, Vec::new()).await
+}
+
+/// As [`run`], with the `notes` of what has come before.
+pub(crate) async fn run_with(
+    ctx: &mut Context,
+    intent: Intent,
+    mut notes: Vec<Note>,
+) -> anyhow::Result<Outcome> {
     let leaving = intent == Intent::Leave;
     publisher::claim(ctx);
     let (Outcome { mut seen, plan }, failure) = match Box::pin(settle(ctx, &intent)).await? {
@@ -87,40 +101,63 @@ pub async fn run(ctx: &mut Context, intent: Intent) -> anyhow::Result<Outcome> {
 
     // One line for each concern. Trouble with one is logged and does not stop the next one.
     // First what applications wait for after a change of the primary.
-    pods::services::keep(ctx, &seen).await;
+    let again = async || observe::observe(ctx, intent.clone()).await;
+    let (services, trouble) = pods::services::reconcile(ctx, &seen, again).await;
+    notes.extend(trouble);
     if !leaving {
-        tls::keep(ctx, &seen).await;
+        notes.extend(tls::reconcile(ctx, &seen).await);
     }
-    clients::keep(ctx, &seen).await?;
-    redis::keep(ctx, &seen).await?;
+    notes.extend(clients::reconcile(ctx, &seen, services).await?);
+    notes.extend(redis::reconcile(ctx, &seen, services).await?);
     outcome::remember(ctx, &seen).await;
     if !leaving {
-        users::added::keep(ctx, &seen).await;
-        place::keep(ctx).await;
-        let notes = [
-            memory::keep(ctx, &seen).await,
-            data::files::keep(ctx, &seen).await,
-        ];
-        ctx.notes.extend(notes.into_iter().flatten());
-        ctx.notes.extend(rolling_update::keep(ctx).await);
-        ctx.notes.extend(name_service::note(ctx).await);
-        monitoring::keep(ctx).await?;
-        backup_store::keep(ctx).await?;
+        place::publish(ctx).await;
+        notes.extend(users::added::reconcile(ctx, &seen).await);
+        notes.extend(settings::manual::check(ctx, &seen).await);
+        notes.extend(limit_memory(ctx, &seen).await);
+        notes.extend(data::files::reconcile(ctx, &seen).await);
+        notes.extend(rolling_update::reconcile(ctx).await);
+        notes.extend(name_service::note(ctx).await);
+        notes.extend(monitoring::reconcile(ctx).await?);
+        notes.extend(backup_store::reconcile(ctx).await?);
+        let warning = observe::warning(ctx).await.filter(|_| seen.leader);
+        notes.extend(warning.map(|it| Note::permanent(it.short())));
     }
 
     // Last, because Juju refuses the whole hook if the leadership moves between a leader's write and the hook's end.
     lead(ctx, &mut seen).await?;
     if ctx.juju.relation.is_some() && !leaving {
-        users::exposed::replace(ctx, &seen).await;
-        users::rotation::advance_users(ctx).await?;
+        let replacement = users::exposed::replacement(ctx, &seen, &mut notes).await;
+        let wanted = replacement.or_else(|| ctx.requested_credentials.clone());
+        notes.extend(users::rotation::advance(ctx, wanted).await?);
     }
     let shown_version = ctx.juju.unit_bag.get("server-version").cloned();
     peers::flush(ctx).await?;
 
+    notes.extend(status::of_deployment(ctx, &seen));
+    notes.extend(
+        tls::deadline(ctx)
+            .await
+            .map(|at| Note::unshown("a certificate", Recheck::At(at))),
+    );
+    notes.extend(
+        ctx.tools
+            .was_deposed()
+            .then(|| Note::unshown("the leadership changed", Recheck::Later)),
+    );
     let failure = failure.as_ref();
-    outcome::schedule(ctx, &seen, &plan, failure).await;
-    outcome::show(ctx, &seen, &plan, failure, leaving, shown_version).await?;
+    outcome::schedule(ctx, &seen, &plan, failure, &notes).await;
+    outcome::show(ctx, &seen, &plan, failure, &notes, shown_version).await?;
     Ok(Outcome { seen, plan })
+}
+
+/// Chooses the memory limit, and gives it to the server if it has changed.
+async fn limit_memory(ctx: &mut Context, seen: &Observation) -> Vec<Note> {
+    let (notes, has_changed) = memory::reconcile(ctx, seen).await;
+    if has_changed && let Err(error) = apply::step(ctx, seen, &Step::ApplySettings).await {
+        warn!(error = format!("{error:#}"), "Cannot set the memory limit");
+    }
+    notes
 }
 
 /// Observes, plans and applies until [`Pacing`] says that the rest is for a later hook.
@@ -162,7 +199,7 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<Settled> {
                 // Juju passes a new address on only when the hook ends, so a later hook does the waiting.
                 let may_end = *intent == Intent::Reconcile && seen.lease != Lease::Mine;
                 if may_end && seen.primary() != published {
-                    match Box::pin(clients::names_previous_primary(ctx, &seen)).await {
+                    match Box::pin(publish::names_previous_primary(ctx, &seen)).await {
                         Some(true) => return Ok(Settled::Now(Outcome { seen, plan }, failure)),
                         Some(false) => published = seen.primary(),
                         None => {}

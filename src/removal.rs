@@ -4,8 +4,8 @@ use anyhow::Context as _;
 use tracing::warn;
 
 use crate::{
-    apply, daemons::offline::graceful_shutdown, install, observe, reconcile, relations::peers,
-    unit::context::Context, users,
+    apply, begin, daemons::offline::graceful_shutdown, install, observe, reconcile,
+    relations::peers, unit::context::Context, users,
 };
 use juju::{Environment, HookTools};
 use planner::{Intent, peer_data::UnitState};
@@ -123,7 +123,7 @@ pub async fn remove(env: Environment, tools: HookTools) -> anyhow::Result<()> {
 
 /// Stops the watcher and names the processes that still run; after an orderly removal there are none.
 async fn end(env: Environment, tools: HookTools) -> anyhow::Result<()> {
-    let ctx = match observe::begin(env, tools).await {
+    let ctx = match begin::run(env, tools).await {
         Ok(ctx) => ctx,
         Err(error) => {
             // In some versions of Juju the relation is gone in this hook. Then there is nothing to clean up.

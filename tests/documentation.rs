@@ -114,8 +114,8 @@ fn every_action_is_described_and_takes_a_format() {
 
 /// Where the texts of statuses are: a file, and the words before and after them. Each occurrence counts.
 const STATUS_TEXTS: [(&str, &str, &str); 10] = [
-    ("src/backups/mod.rs", "pub fn note", "\n}"),
-    ("src/status.rs", "pub fn of_unit", "#[cfg(test)]"),
+    ("src/data/backup_files.rs", "pub fn note", "\n}"),
+    ("src/status/mod.rs", "pub fn of_unit", "#[cfg(test)]"),
     ("src/install.rs", "Status::new(", ")"),
     ("crates/planner/src/reason.rs", "Display for Reason", "\n}"),
     ("crates/planner/src/invariants.rs", "fn grave", "fn permit"),

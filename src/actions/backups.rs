@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     apply,
-    daemons::backups::{File as _, Job, Request, Settings, State, Task, is_closed},
+    data::backup_files::{File as _, Job, Request, Settings, State, Task, is_closed},
     unit::{
         context::Context,
         limits::{

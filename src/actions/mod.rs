@@ -6,6 +6,7 @@
 
 pub mod answer;
 pub mod backups;
+pub mod client_passwords;
 pub mod confirm_data_source;
 pub mod failover_history;
 pub mod fault_tolerance;
@@ -27,10 +28,11 @@ use anyhow::Context as _;
 use serde_json::{Map, Value, json};
 
 use crate::{
+    begin,
     data::history,
     observe,
     pods::{self, disruption_budget, name_service},
-    relations::clients,
+    relations::publish,
     tls::peer_tls,
     unit::context::Context,
 };
@@ -66,7 +68,7 @@ async fn answer(env: Environment, tools: HookTools, name: &str) -> anyhow::Resul
         .await
         .context("cannot read the parameters")?;
     let format = Format::from_parameters(&parameters).map_err(anyhow::Error::msg)?;
-    let mut ctx = observe::begin(env, tools.clone())
+    let mut ctx = begin::run(env, tools.clone())
         .await
         .context("cannot read Juju's state")?;
     let answer = Box::pin(run_action(&mut ctx, name, &parameters)).await?;
@@ -82,7 +84,7 @@ async fn run_action(
         "switchover" => {
             let target = unit_parameter(parameters, "target").map_err(anyhow::Error::msg)?;
             let answer = switchover::run(ctx, target.as_ref()).await?;
-            clients::follow_primary(ctx).await;
+            publish::follow_primary(ctx).await;
             Ok(answer)
         }
         "show-topology" => {
@@ -142,7 +144,7 @@ async fn run_action(
         "import-data" => Box::pin(import_data::run(ctx, parameters)).await,
         "rotate-client-passwords" => {
             let application = parameters.get("application").and_then(Value::as_str);
-            match Box::pin(clients::change_passwords(ctx, application)).await {
+            match Box::pin(client_passwords::change_passwords(ctx, application)).await {
                 Ok(users) if users.is_empty() => {
                     Ok(Answer::new(String::new(), &users)?.failed("no application has a user"))
                 }
@@ -191,7 +193,7 @@ async fn external_findings(ctx: &Context, seen: &Observation) -> pods::services:
 ///
 /// When Juju's hook tools are not available. Run this through `juju exec --unit`.
 pub async fn verify_now(env: Environment) -> anyhow::Result<ExitCode> {
-    let ctx = observe::begin(env, HookTools::new())
+    let ctx = begin::run(env, HookTools::new())
         .await
         .context("cannot read Juju's state; run this through `juju exec --unit NAME -- ./bin/valkey-operator verify`")?;
     let seen = observe::observe(&ctx, Intent::Observe).await;

@@ -12,7 +12,7 @@ pub(super) async fn command(ctx: &Context, seen: &Observation) -> String {
     let url = workload::read(&ctx.env.charm_dir.join(URL_FILE)).await;
     let url = String::from_utf8(url.ok().flatten().unwrap_or_default()).unwrap_or_default();
     let version = seen.version_of(&seen.me).unwrap_or("of today");
-    let valkey = if ctx.workload.as_ref().is_some_and(|it| it.kind().is_pod()) {
+    let valkey = if ctx.is_pod() {
         let image = place::own_pod(ctx)
             .await
             .and_then(|mut pod| pod.images.remove(CONTAINER));

@@ -3,8 +3,11 @@
 use anyhow::Context as _;
 
 use crate::{
-    unit::context::{Context, unix_now},
-    users::{self, internal::SecretProblem},
+    unit::{
+        context::{Context, unix_now},
+        secrets::SecretProblem,
+    },
+    users,
 };
 use juju::hook_tools::{PortRange, SecretContent, SecretOwner, SecretSpec};
 use planner::{
@@ -16,8 +19,6 @@ use valkey::{
     credentials::hexadecimal,
     limits::{SENTINEL_PORT, SENTINEL_TLS_PORT, SERVER_PORT, SERVER_TLS_PORT},
 };
-
-use super::workload;
 
 /// Creates the internal users' passwords and stores them in a secret of the application.
 pub(super) async fn create_users(ctx: &mut Context) -> anyhow::Result<()> {
@@ -102,7 +103,7 @@ pub(super) async fn claim_data(
         generation,
         position: seen.recorded().cloned(),
     };
-    workload(ctx)?.write_identity(&identity).await?;
+    ctx.require_workload()?.write_identity(&identity).await?;
     Ok(())
 }
 
@@ -127,7 +128,7 @@ pub async fn record_position(
     if let Some(identity) = seen.identity_at(&position)
         && seen.local.identity.as_ref() != Some(&identity)
     {
-        workload(ctx)?.write_identity(&identity).await?;
+        ctx.require_workload()?.write_identity(&identity).await?;
     }
     ctx.juju.mine.position = Some(position);
     if let Some(sentinel) = seen.sentinel(&seen.me) {

@@ -4,8 +4,7 @@ use anyhow::Context as _;
 use futures::future::join_all;
 
 use crate::{
-    daemons::watcher,
-    observe::{lease_owner, unit_of_lease},
+    observe::{lease_owner, sentinels, unit_of_lease},
     unit::{
         connections::{endpoint, sentinel_client, server_client},
         context::Context,
@@ -20,7 +19,7 @@ use valkey::{
     membership,
 };
 
-use super::credentials;
+use super::sentinel;
 
 /// Acquires or renews the membership lease, confirmed by a majority of the servers.
 pub(super) async fn take_lease(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
@@ -40,7 +39,7 @@ pub(super) async fn take_lease(ctx: &mut Context, seen: &Observation) -> anyhow:
 }
 
 async fn try_lease(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
+    let credentials = ctx.require_credentials()?;
     let primary = seen.primary().context("no primary answers")?;
     let host = seen
         .host_of(&primary)
@@ -80,7 +79,7 @@ pub(super) async fn verify_lease(ctx: &Context, seen: &Observation) -> anyhow::R
         return Ok(());
     };
     let token = seen.me.as_str();
-    let client = server_client(host, credentials(ctx)?).await;
+    let client = server_client(host, ctx.require_credentials()?).await;
     if seen.lease == Lease::Unknown {
         let holder = match client {
             Ok(client) => lease_owner(ctx, &client).await.ok().flatten(),
@@ -144,7 +143,7 @@ pub(super) fn keep_lease(
 
 /// Releases the membership lease. If the primary does not answer, the lease expires.
 pub(super) async fn release_lease(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
+    let credentials = ctx.require_credentials()?;
     let Some(primary) = seen.primary() else {
         return Ok(());
     };
@@ -184,7 +183,7 @@ pub(super) async fn set_quorum(
     on: &[UnitName],
     quorum: usize,
 ) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
+    let credentials = ctx.require_credentials()?;
     let quorum = u64::try_from(quorum)?;
     let set = on
         .iter()
@@ -206,13 +205,13 @@ pub(super) async fn set_min_replicas(
     on: &[UnitName],
     value: usize,
 ) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
+    let credentials = ctx.require_credentials()?;
     let is_engaged = seen
         .server(&seen.me)
         .is_some_and(|it| it.min_replicas == Some(FENCE_ENGAGED));
     if is_engaged && value > 0 && on.contains(&seen.me) && seen.serving().contains(&seen.me) {
-        let workload = super::workload(ctx)?;
-        Box::pin(watcher::outwait_election(
+        let workload = ctx.require_workload()?;
+        Box::pin(sentinels::outwait_election(
             &workload,
             &ctx.juju.address,
             credentials,
@@ -267,7 +266,7 @@ pub(super) async fn announce(ctx: &Context, seen: &Observation) -> anyhow::Resul
     if replica != effective_members.primary && !effective_members.replicas.contains(&replica) {
         effective_members.replicas.push(replica);
     }
-    membership::announce(&local, &effective_members, credentials(ctx)?).await?;
+    membership::announce(&local, &effective_members, ctx.require_credentials()?).await?;
     Ok(())
 }
 
@@ -280,7 +279,7 @@ pub(super) async fn prune(
     let primary = seen.primary().context("no primary answers")?;
     let mut effective_members = effective_members_with(seen, &primary, remaining)?;
     effective_members.copying = endpoints(seen, &seen.copying(), SERVER_PORT)?;
-    let credentials = credentials(ctx)?.clone();
+    let credentials = ctx.require_credentials()?.clone();
     let report = membership::prune(&effective_members, &credentials, &mut ctx.unproven).await?;
     if !report.skipped.is_empty() {
         let skipped: Vec<String> = report.skipped.iter().map(ToString::to_string).collect();
@@ -294,10 +293,10 @@ pub(super) async fn prune(
 
 /// Makes the local Sentinel monitor the primary again after it has lost its state.
 pub(super) async fn monitor(ctx: &Context, primary: &str, quorum: usize) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
+    let credentials = ctx.require_credentials()?;
     let client = sentinel_client(&ctx.juju.address, credentials).await?;
     client
         .monitor(&endpoint(primary, SERVER_PORT)?, u64::try_from(quorum)?)
         .await?;
-    super::processes::tune_sentinel(ctx).await
+    sentinel::tune_sentinel(ctx).await
 }

@@ -2,21 +2,18 @@
 
 mod databags;
 mod membership;
-pub(crate) mod processes;
+mod processes;
 mod replication;
+mod sentinel;
 mod server_start;
 mod server_stop;
+mod storage;
 
 use anyhow::Context as _;
 use tracing::info;
 
 use crate::{data::history::Entry, unit::context::Context};
-use planner::{
-    Observation, Step,
-    observation::{Lease, Storage},
-};
-use valkey::Credentials;
-use workload::Workload;
+use planner::{Observation, Step, observation::Lease};
 
 /// Applies one step. If that changes the primary, it returns the record of the change.
 ///
@@ -81,7 +78,7 @@ async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Resu
         Step::ClaimData { generation } => databags::claim_data(ctx, seen, *generation).await,
         Step::TakeLease => membership::take_lease(ctx, seen).await,
         Step::ReleaseLease => membership::release_lease(ctx, seen).await,
-        Step::PreserveData => processes::preserve_data(ctx, seen).await,
+        Step::PreserveData => storage::preserve_data(ctx, seen).await,
         Step::StartServer {
             follow,
             min_replicas,
@@ -93,8 +90,8 @@ async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Resu
             quorum,
             fresh,
             epoch,
-        } => processes::start_sentinel(ctx, monitor, *quorum, fresh.then_some(*epoch)).await,
-        Step::StopSentinel => processes::stop_sentinel(ctx).await,
+        } => sentinel::start_sentinel(ctx, monitor, *quorum, fresh.then_some(*epoch)).await,
+        Step::StopSentinel => sentinel::stop_sentinel(ctx).await,
         Step::StartWatch => processes::start_watch(ctx).await,
         Step::Monitor { primary, quorum } => membership::monitor(ctx, primary, *quorum).await,
         Step::Announce => membership::announce(ctx, seen).await,
@@ -117,42 +114,19 @@ async fn run(ctx: &mut Context, seen: &Observation, step: &Step) -> anyhow::Resu
     Ok(None)
 }
 
-/// Returns the workload, which every step that touches processes requires.
-pub(crate) fn workload(ctx: &Context) -> anyhow::Result<Workload> {
-    match (&ctx.workload, &ctx.juju.storage) {
-        // With a broken disk, the planner only plans the departure of this unit, which has to work anyway.
-        (Some(workload), _) => Ok(workload.clone()),
-        (None, Storage::Problem(problem)) => anyhow::bail!("cannot use the storage: {problem}"),
-        (None, _) => anyhow::bail!("cannot use the storage: it is not attached"),
-    }
-}
-
-/// Returns the passwords, which every step that talks to Valkey requires.
-pub(crate) fn credentials(ctx: &Context) -> anyhow::Result<&Credentials> {
-    ctx.credentials
-        .as_ref()
-        .context("cannot log in: the internal users' passwords have not been created yet")
-}
-
+pub(crate) use self::storage::prepare_storage;
 pub use self::{
     databags::record_position,
     processes::{
-        delete_passwords, keep_watching_if_active, note_units, refresh_watch, renew_unit_files,
-        start_charm_service, start_watch, stop_charm_services, stop_sentinel,
-        update_sentinel_settings,
+        keep_watching_if_active, note_units, refresh_watch, renew_unit_files, start_charm_service,
+        start_watch, stop_backup, stop_charm_services,
     },
-    replication::set_patience,
+    sentinel::{stop_sentinel, update_sentinel_settings},
     server_start::prepare_server,
     server_stop::end_server,
+    storage::delete_passwords,
 };
 
-// Earlier releases used these names.
-#[doc(hidden)]
-pub use self::processes::{
-    keep_watching_if_active as watch_who_still_serves, update_sentinel_settings as take_up,
-};
+// Earlier releases had these here.
 #[doc(hidden)]
 pub use crate::former_paths::apply::*;
-
-/// Mode of files that contain passwords or the charm's state.
-pub(crate) const PRIVATE: u32 = 0o600;

@@ -1,14 +1,13 @@
 //! Steps that change the primary or what a server replicates from.
 
-use std::time::Duration;
-
 use anyhow::Context as _;
 use futures::future::join_all;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use crate::{
     data::history,
     settings,
+    tls::members::set_failover_timeout,
     unit::{
         connections::{endpoint, sentinel_client, server_client},
         context::Context,
@@ -23,16 +22,16 @@ use valkey::{
     switchover::{self, SwitchoverPlan, SwitchoverRecord},
 };
 
-use super::{credentials, membership::endpoints, workload};
+use super::membership::endpoints;
 
 /// Allows or forbids the promotion of the local server.
 pub(super) async fn set_promotable(ctx: &Context, promotable: bool) -> anyhow::Result<()> {
-    let client = server_client(&ctx.juju.address, credentials(ctx)?).await?;
+    let client = server_client(&ctx.juju.address, ctx.require_credentials()?).await?;
     let mut refusal = Ok(());
     if promotable {
         // After this acknowledgement the primary sends its writes, and no longer only lists the replica as online.
         let server = endpoint(&ctx.juju.address, SERVER_PORT)?;
-        switchover::acknowledge_now(&server, credentials(ctx)?).await;
+        switchover::acknowledge_now(&server, ctx.require_credentials()?).await;
         // A server that may become the primary has to log its writes, even if no hook runs. This comes first, because
         // the watcher tries again only until the priority is set.
         refusal = apply_after_sync(ctx, &client).await?;
@@ -63,7 +62,7 @@ async fn apply_after_sync(
 
 /// Applies the settings that a running server and Sentinel can change.
 pub(super) async fn apply_settings(ctx: &Context) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
+    let credentials = ctx.require_credentials()?;
     let settings = settings::wanted(ctx).await;
     let client = server_client(&ctx.juju.address, credentials).await?;
     let names: Vec<&str> = settings.runtime.keys().map(String::as_str).collect();
@@ -111,38 +110,14 @@ pub(super) async fn apply_settings(ctx: &Context) -> anyhow::Result<()> {
 async fn calm_sentinels(ctx: &Context, tls: bool) {
     let peers = ctx.juju.peers.values();
     let hosts = peers.filter_map(|unit| unit.data.address.as_deref());
-    let calmed = hosts.map(|host| set_patience(ctx, host, UNCHANGED_PATIENCE, Some(!tls)));
+    let calmed = hosts.map(|host| set_failover_timeout(ctx, host, UNCHANGED_PATIENCE, Some(!tls)));
     join_all(calmed).await;
-}
-
-/// Sets the time limit for failovers of the Sentinel at `host`; with `only`, if it uses TLS among the members or not.
-///
-/// A Sentinel that does not answer is no problem here: a restart restores its limit.
-pub async fn set_patience(ctx: &Context, host: &str, limit: Duration, only: Option<bool>) {
-    let set = async {
-        let client = sentinel_client(host, credentials(ctx)?).await?;
-        let known = client.primary().await?;
-        let limit = limit.as_millis();
-        let differs = known.is_some_and(|it| u128::from(it.failover_timeout_ms) != limit);
-        if differs && (only.is_none() || only == Some(client.uses_tls().await?)) {
-            let limit = limit.to_string();
-            client.set(&[("failover-timeout", &limit)]).await?;
-        }
-        anyhow::Ok(())
-    };
-    if let Err(error) = set.await {
-        debug!(
-            host,
-            error = format!("{error:#}"),
-            "Cannot set Sentinel's time limit"
-        );
-    }
 }
 
 /// Makes the local server a replica of `primary`, if that one is still a primary. A stale primary also follows one that
 /// does not answer.
 pub(super) async fn follow(ctx: &Context, primary: &str) -> anyhow::Result<()> {
-    let credentials = credentials(ctx)?;
+    let credentials = ctx.require_credentials()?;
     anyhow::ensure!(primary != ctx.juju.address, "a server cannot follow itself");
     let client = server_client(&ctx.juju.address, credentials).await?;
     let stale = client.replication().await?.role == valkey::Role::Primary;
@@ -226,7 +201,7 @@ pub(super) async fn switch_over(
         SERVER_PORT,
     )?;
     let plan = plan(seen, source, to, leaving)?;
-    let record = switchover::switch_over(&plan, credentials(ctx)?).await?;
+    let record = switchover::switch_over(&plan, ctx.require_credentials()?).await?;
     finish(ctx, seen, &record, true).await
 }
 
@@ -244,12 +219,12 @@ pub(super) async fn promote(
     plan.leaving.retain(|departing| *departing != plan.to);
     // A replica that was never made promotable may write no log yet, and no hook may come to change that.
     if seen.server(to).is_some_and(|server| server.priority == 0) {
-        let client = server_client(plan.to.host(), credentials(ctx)?).await?;
+        let client = server_client(plan.to.host(), ctx.require_credentials()?).await?;
         if let Err(error) = apply_after_sync(ctx, &client).await? {
             warn!(unit = %to, %error, "The next primary rejects a setting");
         }
     }
-    let record = switchover::promote_best(&plan, credentials(ctx)?).await?;
+    let record = switchover::promote_best(&plan, ctx.require_credentials()?).await?;
     finish(ctx, seen, &record, false).await
 }
 
@@ -268,7 +243,7 @@ pub(super) async fn complete(
     let ordered = seen.app.bootstrap.as_ref().is_some_and(|bootstrap| {
         bootstrap.reason == BootstrapReason::Override && !bootstrap.done && bootstrap.unit == *to
     });
-    switchover::complete_hello(&primary, &sentinels, ordered, credentials(ctx)?).await?;
+    switchover::complete_hello(&primary, &sentinels, ordered, ctx.require_credentials()?).await?;
     Ok(())
 }
 
@@ -285,7 +260,7 @@ async fn finish(
     let entry = history::Entry::of_record(record, planned, |host| seen.show_host(host));
     ctx.juju.mine.last_change = serde_json::to_string(&entry).ok();
     // The primary has changed already. A disk that cannot store the record does not undo that.
-    if let Err(error) = history::append(&workload(ctx)?, entry.clone()).await {
+    if let Err(error) = history::append(&ctx.require_workload()?, entry.clone()).await {
         warn!(
             error = format!("{error:#}"),
             "Cannot record the change of the primary"

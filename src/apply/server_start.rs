@@ -5,14 +5,14 @@ use tracing::{info, warn};
 
 use crate::{
     data::{
-        last_start::{Failure, Kills, LastStart},
+        last_start::{Failure, Kills, LastStart, record_start},
         memory, position,
     },
     pods::standing,
     settings, tls,
     unit::{
         connections::server_client,
-        context::Context,
+        context::{Context, PRIVATE},
         limits::{POLL_MIN, SERVER_START_LIMIT},
     },
     users::server_file::{
@@ -35,8 +35,6 @@ use workload::{
     Backend as _, Complaint, DataPresence, Keep, Launch, Service, Workload, WorkloadError, machine,
 };
 
-use super::{PRIVATE, credentials, processes::record_start, workload};
-
 /// Writes the server's files, starts the server, and waits for its first answer.
 pub(super) async fn start_server(
     ctx: &mut Context,
@@ -45,7 +43,7 @@ pub(super) async fn start_server(
     load: Load,
 ) -> anyhow::Result<()> {
     let launch = prepare_server(ctx, follow, min_replicas, load).await?;
-    let workload = workload(ctx)?;
+    let workload = ctx.require_workload()?;
     let mut started = workload.start(Service::Server, &launch).await;
     if let Err(error) = &started
         && error.is_about_tls()
@@ -124,7 +122,7 @@ const fn cause_of(complaint: Complaint) -> Cause {
 ///
 /// Preserves the local data set, because it may be repairable. Without an active primary, nothing is changed.
 async fn replace_unreadable(ctx: &Context, follow: Option<&str>) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
+    let workload = ctx.require_workload()?;
     let Some(why) = workload.unreadable().await? else {
         return Ok(());
     };
@@ -132,7 +130,7 @@ async fn replace_unreadable(ctx: &Context, follow: Option<&str>) -> anyhow::Resu
         return Err(workload.unreadable_error(why).into());
     };
     let asked = async {
-        let client = server_client(host, credentials(ctx)?).await?;
+        let client = server_client(host, ctx.require_credentials()?).await?;
         anyhow::Ok(client.replication().await?.role == Role::Primary)
     };
     anyhow::ensure!(
@@ -148,12 +146,12 @@ async fn replace_unreadable(ctx: &Context, follow: Option<&str>) -> anyhow::Resu
 
 /// Preserves files of a newer version than the `installed` one, if that can copy the data of `primary` instead.
 async fn replace_newer(ctx: &Context, primary: &str, installed: &str) -> anyhow::Result<()> {
-    let info = standing::server_info(primary, credentials(ctx)?).await;
+    let info = standing::server_info(primary, ctx.require_credentials()?).await;
     let version = info
         .filter(|it| it.role == Role::Primary)
         .and_then(|it| it.version);
     if refresh::can_copy(Some(installed), version.map(|it| it.to_string()).as_deref()) {
-        let workload = workload(ctx)?;
+        let workload = ctx.require_workload()?;
         if let Some(path) = workload.preserve_data("newer-version", Keep::Move).await? {
             info!(path = %path.display(), "Preserved the files of a newer version; the server copies the primary's data");
         }
@@ -174,7 +172,7 @@ pub async fn prepare_server(
     min_replicas: usize,
     load: Load,
 ) -> anyhow::Result<Launch> {
-    let workload = workload(ctx)?;
+    let workload = ctx.require_workload()?;
     let is_ending = matches!(&workload, Workload::Pebble(pebble) if pebble.is_ending());
     anyhow::ensure!(
         !is_ending,
@@ -191,8 +189,13 @@ pub async fn prepare_server(
     delete_leftovers(&workload, Service::Server).await;
     let data = workload.data_presence().await?;
 
-    let mut settings =
-        settings::server(ctx, &workload, credentials(ctx)?, &binary.version, follow)?;
+    let mut settings = settings::server(
+        ctx,
+        &workload,
+        ctx.require_credentials()?,
+        &binary.version,
+        follow,
+    )?;
     settings.min_replicas_to_write = u16::try_from(min_replicas)?;
     if let Some((file, peers)) = tls::files_for_start(ctx).await {
         settings.tls_file = Some(file);
@@ -317,7 +320,9 @@ async fn known_databases(
         last_count
     };
     let of_primary = async |host| {
-        let primary = server_client(host, credentials(ctx).ok()?).await.ok()?;
+        let primary = server_client(host, ctx.require_credentials().ok()?)
+            .await
+            .ok()?;
         let (highest, _) = primary.keyspace().await.ok()?.pop_last()?;
         if highest < wanted {
             None
@@ -366,7 +371,7 @@ async fn mark_start(ctx: &Context, workload: &Workload, data: &DataPresence) -> 
 
 /// Waits for the server's first answer. An error because it has no data yet counts as an answer.
 async fn wait_for_answer(ctx: &Context) -> anyhow::Result<ServerClient> {
-    let (credentials, workload) = (credentials(ctx)?, workload(ctx)?);
+    let (credentials, workload) = (ctx.require_credentials()?, ctx.require_workload()?);
     let deadline = tokio::time::Instant::now() + SERVER_START_LIMIT;
     loop {
         let error = match server_client(&ctx.juju.address, credentials).await {

@@ -21,11 +21,11 @@ use valkey::{
 };
 use workload::{Backend as _, Service, Stop, Workload, limits::SERVER_STOP_LIMIT, machine};
 
-use super::{credentials, databags, workload};
+use super::databags;
 
 /// Shuts the server down cleanly: it saves its data, and the identity file records that it did.
 pub(super) async fn stop_server(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
+    let workload = ctx.require_workload()?;
     let leaving = seen.intent == Intent::Leave;
     let replicated = leaving && seen.primary().is_some_and(|primary| primary != seen.me);
     let databases = seen
@@ -58,7 +58,7 @@ pub(super) async fn stop_server(ctx: &mut Context, seen: &Observation) -> anyhow
 ///
 /// When the server does not save. It continues to run then, and the older record stays.
 pub async fn end_server(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
+    let workload = ctx.require_workload()?;
     // Record a completed switchover first. While the server saves it does not answer, and the watcher must not mistake
     // it for a frozen primary.
     databags::record_position(ctx, seen, false).await?;
@@ -74,7 +74,7 @@ pub async fn end_server(ctx: &mut Context, seen: &Observation) -> anyhow::Result
 async fn record_end(ctx: &mut Context, seen: &Observation, saved: bool) -> anyhow::Result<()> {
     let mut seen = seen.clone();
     if saved
-        && let Some((history, offset)) = workload(ctx)?.saved_position().await?
+        && let Some((history, offset)) = ctx.require_workload()?.saved_position().await?
         && let Some(Seen::Known(server)) = seen.servers.get_mut(&seen.me)
         && server.history == history
     {
@@ -92,7 +92,7 @@ async fn save_and_end(
     replicated: bool,
     databases: Option<u32>,
 ) -> anyhow::Result<bool> {
-    let Ok(client) = server_client(&ctx.juju.address, credentials(ctx)?).await else {
+    let Ok(client) = server_client(&ctx.juju.address, ctx.require_credentials()?).await else {
         return Ok(false);
     };
     let info = client.info().await.ok();

@@ -7,9 +7,10 @@ use tokio::{sync::Notify, time::sleep};
 use tracing::{debug, info, warn};
 
 use crate::unit::{
-    context::{WatchFile, unix_now},
+    context::unix_now,
     limits::{WAKE_RETRY_MAX, WAKE_SPACING, WATCH_PERIOD},
     schedule::ScheduledReconcile,
+    watch_file::WatchFile,
 };
 use juju::{JujuExec, UnitName};
 use workload::{Backend as _, Workload};

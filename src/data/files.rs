@@ -3,11 +3,7 @@
 
 use tracing::{info, warn};
 
-use crate::{
-    apply,
-    status::Note,
-    unit::{connections::server_client, context::Context},
-};
+use crate::unit::{connections::server_client, context::Context, note::Note};
 use planner::{Observation, stopping::discards_unused_log};
 use valkey::configuration::Persistence;
 use workload::Backend as _;
@@ -15,7 +11,7 @@ use workload::Backend as _;
 use super::last_start::LastStart;
 
 /// Returns what the status has to say.
-pub async fn keep(ctx: &Context, seen: &Observation) -> Vec<Note> {
+pub async fn reconcile(ctx: &Context, seen: &Observation) -> Vec<Note> {
     let server = seen.server(&seen.me);
     if server.is_none_or(|it| it.loading.is_some() || it.disk_trouble.is_some())
         || ctx.option_problem.is_some()
@@ -32,8 +28,8 @@ pub async fn keep(ctx: &Context, seen: &Observation) -> Vec<Note> {
 }
 
 async fn check(ctx: &Context) -> anyhow::Result<Vec<Note>> {
-    let workload = apply::workload(ctx)?;
-    let server = server_client(&ctx.juju.address, apply::credentials(ctx)?).await?;
+    let workload = ctx.require_workload()?;
+    let server = server_client(&ctx.juju.address, ctx.require_credentials()?).await?;
     let info = server.info().await?;
     let files = &info.persistence;
     let mut notes = Vec::new();

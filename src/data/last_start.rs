@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{apply::PRIVATE, unit::context::unix_now};
+use crate::unit::context::{PRIVATE, unix_now};
 use planner::starting::{Cause, Killer};
-use workload::{Backend as _, LogMark, Workload};
+use workload::{Backend as _, LogMark, Service, Workload};
 
 /// The last start. Whoever starts the server writes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,4 +90,14 @@ impl Kills {
     pub fn killer_of(&self, mark: LogMark) -> Option<Killer> {
         self.last.filter(|(of, _)| *of == mark).map(|(_, by)| by)
     }
+}
+
+/// Records what a service is about to be started with.
+pub(crate) async fn record_start(
+    workload: &Workload,
+    service: Service,
+    what: &str,
+) -> anyhow::Result<()> {
+    let path = workload.layout().started(service);
+    Ok(workload.write(&path, what.as_bytes(), PRIVATE).await?)
 }

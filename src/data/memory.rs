@@ -5,24 +5,19 @@
 
 use tracing::{info, warn};
 
-use crate::{
-    apply::{self, PRIVATE},
-    daemons::backups,
-    observe::within_limit,
-    status::Note,
-    unit::{
-        connections::server_client,
-        context::{Context, unix_now},
-    },
+use crate::unit::{
+    connections::{server_client, within_limit},
+    context::{Context, PRIVATE, unix_now},
+    note::Note,
 };
 use planner::{
-    Observation, Step, bytes,
+    Observation, bytes,
     memory_limit::{self, Usage},
 };
 use valkey::configuration::{Budget, MemoryLimit};
 use workload::{Backend as _, DataPresence, Workload};
 
-use super::last_start::Kills;
+use super::{backup_files, last_start::Kills};
 
 /// How long the status names a kill by the kernel, in seconds: until the next working day.
 const KILL_SHOWN_S: u64 = 24 * 3600;
@@ -67,11 +62,12 @@ pub async fn limit_at_start(
     Ok(limit(ctx).await)
 }
 
-/// Brings the record up to date, and returns what the status has to say.
-pub async fn keep(ctx: &mut Context, seen: &Observation) -> Vec<Note> {
+/// Brings the record up to date. Returns what the status has to say, and whether the server has to get another limit.
+pub async fn reconcile(ctx: &Context, seen: &Observation) -> (Vec<Note>, bool) {
     let Some(workload) = ctx.workload.clone() else {
-        return Vec::new();
+        return (Vec::new(), false);
     };
+    let before = limit(ctx).await;
     let mut notes = Vec::new();
     let kills = Kills::read(&workload).await;
     if kills.by_kernel > 0 && unix_now().abs_diff(kills.by_kernel_at) < KILL_SHOWN_S {
@@ -98,12 +94,12 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) -> Vec<Note> {
             "Cannot choose the memory limit"
         ),
     }
-    notes
+    (notes, limit(ctx).await != before)
 }
 
 /// Returns the limit, if the server is in a state to choose one.
 async fn update(
-    ctx: &mut Context,
+    ctx: &Context,
     seen: &Observation,
     workload: &Workload,
     budget: Budget,
@@ -113,13 +109,13 @@ async fn update(
         return Ok(None);
     };
     // A restore in place has lifted the limits, and the servers have only a part of the data.
-    if backups::is_closed(Some(workload)).await {
+    if backup_files::is_closed(Some(workload)).await {
         return Ok(None);
     }
     let before = recorded(workload).await;
     let mut limit = budget.data;
     if ctx.options.max_memory == MemoryLimit::Auto {
-        let credentials = apply::credentials(ctx)?;
+        let credentials = ctx.require_credentials()?;
         let info = server_client(&ctx.juju.address, credentials)
             .await?
             .info()
@@ -154,7 +150,6 @@ async fn update(
         record(workload, limit).await?;
         if ctx.options.max_memory == MemoryLimit::Auto {
             info!(bytes = limit, "Chose the memory limit");
-            apply::step(ctx, seen, &Step::ApplySettings).await?;
         }
     }
     Ok(Some(limit))

@@ -1,5 +1,6 @@
 //! The local data set, and the records that the unit keeps about it.
 
+pub(crate) mod backup_files;
 pub(crate) mod files;
 pub mod history;
 pub(crate) mod last_start;

@@ -133,3 +133,11 @@ pub async fn merge(workload: &Workload, identity: &mut Identity) -> Result<(), W
     identity.take_later(recorded);
     Ok(())
 }
+
+/// Reads the identity file next to the data, updated with the latest recorded position.
+pub(crate) async fn identity(workload: &Workload) -> Option<Identity> {
+    let mut identity = workload.read_identity::<Identity>().await.ok().flatten()?;
+    // If the record cannot be read, the older position is still true.
+    let _ = merge(workload, &mut identity).await;
+    Some(identity)
+}

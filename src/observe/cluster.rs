@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join, join_all};
-use tokio::time::timeout;
 use tracing::info;
 
 use crate::{
     settings,
     tls::peer_tls,
     unit::{
-        connections::{sentinel_client, server_client},
+        connections::{sentinel_client, server_client, within_limit},
         context::{Context, unix_now},
-        limits::{CLOCK_BACK_MIN, PEER_OBSERVE_LIMIT, SLOW_TO_LOAD_BYTES},
+        limits::{CLOCK_BACK_MIN, SLOW_TO_LOAD_BYTES},
     },
 };
 use planner::{
@@ -194,23 +193,6 @@ async fn unit_answers(
         within_limit(own, sentinel(host, credentials)),
     )
     .await
-}
-
-/// Waits for the answers of another unit, at most [`PEER_OBSERVE_LIMIT`]. A unit that is slow at every question counts
-/// as down.
-pub(crate) async fn within_limit<T>(
-    own: bool,
-    answers: impl Future<Output = anyhow::Result<T>>,
-) -> anyhow::Result<T> {
-    if own {
-        return answers.await;
-    }
-    timeout(PEER_OBSERVE_LIMIT, answers)
-        .await
-        .unwrap_or_else(|_| {
-            let seconds = PEER_OBSERVE_LIMIT.as_secs();
-            Err(anyhow::anyhow!("no complete answer within {seconds} s"))
-        })
 }
 
 async fn server(
@@ -455,6 +437,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::unit::limits::PEER_OBSERVE_LIMIT;
     use valkey::limits::{COMMAND_TIMEOUT, SERVER_PORT};
 
     /// Answers as a server does, but each question only just before the client gives up.

@@ -6,7 +6,7 @@
 
 use tracing::warn;
 
-use crate::unit::context::Context;
+use crate::{data::position, unit::context::Context};
 use planner::peer_data::{AppData, Bootstrap, BootstrapReason, Identity, Malformed, UnitState};
 use workload::{Backend as _, Service};
 
@@ -76,7 +76,7 @@ async fn stored_identity(ctx: &Context) -> (Option<Identity>, bool) {
     let Some(workload) = &ctx.workload else {
         return (None, false);
     };
-    let identity = machine::identity(workload)
+    let identity = position::identity(workload)
         .await
         .filter(|identity| identity.unit == ctx.juju.me);
     let started = workload

@@ -7,12 +7,11 @@ use futures::future::{join, join_all};
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::{
-    unit::{
-        context::{Context, JujuState, PEERS, REDIS, STORAGE},
-        limits::{GOAL_STATE_TRIES, POLL_MAX},
-    },
-    users,
+use crate::unit::{
+    context::{Context, PEERS, REDIS, STORAGE},
+    juju_state::JujuState,
+    limits::GOAL_STATE_TRIES,
+    limits::POLL_MAX,
 };
 use juju::{
     Databag, Environment, HookTools, ToolError, UnitName as JujuUnit,
@@ -47,12 +46,15 @@ async fn leadership(tools: &HookTools) -> anyhow::Result<bool> {
     Ok(leads)
 }
 
-/// Reads Juju's state and prepares a run of the charm.
+/// Reads Juju's state, and finds the workload. [`read_rest`] follows once the storage is prepared.
 ///
 /// # Errors
 ///
 /// When a hook tool fails, because the state is unknown then. Juju runs the hook again.
-pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context> {
+pub(crate) async fn read_juju(
+    env: Environment,
+    tools: HookTools,
+) -> anyhow::Result<(Context, Rest)> {
     let me = env.unit.clone();
     let leader_asked = Instant::now();
     let relation = Box::pin(async {
@@ -148,11 +150,27 @@ pub async fn begin(env: Environment, tools: HookTools) -> anyhow::Result<Context
     };
     let mut ctx = Context::new(env, tools, juju);
     machine::open(&mut ctx).await;
-    damaged_databags::repair(&mut ctx, &bags.own_problems, &bags.app_problems).await;
-    Box::pin(relations::read(&mut ctx, redis_relations)).await;
-    ctx.juju.mine.foreign = machine::foreign(&ctx).await;
-    users::internal::read(&mut ctx).await;
-    Ok(ctx)
+    let rest = Rest {
+        own_problems: bags.own_problems,
+        app_problems: bags.app_problems,
+        redis_relations,
+    };
+    Ok((ctx, rest))
+}
+
+/// What Juju has reported, and what can only be judged with the files on the storage.
+pub(crate) struct Rest {
+    own_problems: Vec<Malformed>,
+    app_problems: Vec<Malformed>,
+    redis_relations: Vec<String>,
+}
+
+/// Substitutes damaged values of the databags, and reads the relations and the passwords.
+pub(crate) async fn read_rest(ctx: &mut Context, rest: Rest) {
+    damaged_databags::repair(ctx, &rest.own_problems, &rest.app_problems).await;
+    Box::pin(relations::read(ctx, rest.redis_relations)).await;
+    ctx.juju.mine.foreign = machine::foreign(ctx).await;
+    crate::users::internal::read(ctx).await;
 }
 
 /// Returns the address at which the other units reach this one: the address of its binding, or the DNS name of its pod.

@@ -1,14 +1,12 @@
 //! Observes this machine: its processes, files and memory.
 
-use std::{
-    collections::BTreeMap, ffi::OsString, net::IpAddr, path::PathBuf, pin::pin, time::Duration,
-};
-
-use tokio::time::timeout;
-use tracing::warn;
+use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, path::PathBuf};
 
 use crate::{
-    data::{last_start::LastStart, position},
+    data::{
+        last_start::LastStart,
+        position::{self, identity},
+    },
     settings,
     tls::peer_tls,
     unit::{
@@ -17,14 +15,11 @@ use crate::{
         limits::SLOW_TO_LOAD_BYTES,
     },
 };
-use juju::{
-    Environment,
-    hook_tools::{Status, StatusKind},
-};
+use juju::Environment;
 use planner::{
     foreign_data,
     observation::{Local, Process, SentinelFile, Storage},
-    peer_data::{Identity, UnitState},
+    peer_data::UnitState,
 };
 use valkey::{
     configuration::{Persistence, SentinelSettings, is_sentinels_own},
@@ -34,13 +29,10 @@ use valkey::{
 };
 use workload::{
     Backend as _, Kind, Launch, Layout, PebbleWorkload, ServerBinary, Service, ServiceStatus,
-    SystemdWorkload, Workload, WorkloadError, machine,
+    SystemdWorkload, Workload, machine,
 };
 
-/// Time without an answer from the disk after which the status says so. A small write takes a busy disk a few seconds.
-const DISK_SILENCE: Duration = Duration::from_secs(10);
-
-/// Opens the workload on the attached storage, or records why the storage cannot be used.
+/// Finds out how the processes on the attached storage run.
 pub(super) async fn open(ctx: &mut Context) {
     let Some(location) = ctx.juju.location.clone() else {
         return;
@@ -58,16 +50,11 @@ pub(super) async fn open(ctx: &mut Context) {
         Workload::Pebble(pebble) => Workload::Pebble(pebble.with_memory().await),
         ready => ready,
     };
-    if let Err(problem) = prepare_or_report(ctx, &workload).await {
-        // Include the cause, for example that the disk is full.
-        let problem = anyhow::Error::new(problem);
-        ctx.juju.storage = Storage::Problem(format!("{problem:#}"));
-    }
     // systemd may have started the server since the last hook, or an interrupted hook may have.
     if let Some(last_start) = last_start(&workload, Service::Server).await {
         ctx.juju.mine.settings = Some(last_start);
     }
-    restore_identity(ctx, &workload).await;
+
     ctx.workload = Some(workload);
 }
 
@@ -154,47 +141,6 @@ pub(crate) fn run_dir(env: &Environment) -> PathBuf {
     agent.join("valkey")
 }
 
-/// As [`prepare`]. If the disk hangs, so does this hook, and no other one can correct the statuses that it leaves.
-async fn prepare_or_report(ctx: &Context, workload: &Workload) -> Result<(), WorkloadError> {
-    let mut prepared = pin!(prepare(workload));
-    if let Ok(result) = timeout(DISK_SILENCE, &mut prepared).await {
-        return result;
-    }
-    warn!("The storage does not respond");
-    let unit = Status::new(
-        StatusKind::Blocked,
-        "the storage does not respond: check its disk",
-    );
-    // If Juju does not answer either, the hook fails later.
-    drop(ctx.tools.status_set(&unit).await);
-    if ctx.juju.leader {
-        let text = format!(
-            "the storage of {} does not respond; see the other units",
-            ctx.juju.me
-        );
-        drop(
-            ctx.tools
-                .status_set_app(&Status::new(StatusKind::Waiting, text))
-                .await,
-        );
-    }
-    prepared.await
-}
-
-async fn prepare(workload: &Workload) -> Result<(), WorkloadError> {
-    workload.make_dirs().await?;
-    workload.check_data_dir().await?;
-    workload.bound_logs().await
-}
-
-/// Reads the identity file next to the data, updated with the latest recorded position.
-pub(crate) async fn identity(workload: &Workload) -> Option<Identity> {
-    let mut identity = workload.read_identity::<Identity>().await.ok().flatten()?;
-    // If the record cannot be read, the older position is still true.
-    let _ = position::merge(workload, &mut identity).await;
-    Some(identity)
-}
-
 /// Returns whether Sentinel has a configuration file of its own that it can continue with.
 pub(super) async fn has_sentinel_file(workload: &Workload) -> bool {
     let own = sentinel_file(workload).await;
@@ -216,38 +162,6 @@ pub(crate) fn is_copied_sentinel(ctx: &Context, file: &[u8]) -> bool {
 async fn sentinel_file(workload: &Workload) -> Option<Vec<u8>> {
     let own = workload.read(&workload.layout().sentinel_config()).await;
     own.ok().flatten()
-}
-
-/// Restores the damaged identity file of a member from the databags.
-///
-/// Without it, the data would look like that of another deployment. Data that really is from another deployment has a
-/// readable file.
-async fn restore_identity(ctx: &Context, workload: &Workload) {
-    let damaged = matches!(
-        workload.read_identity::<Identity>().await,
-        Err(WorkloadError::Document { .. })
-    );
-    let Some(deployment_id) = ctx
-        .juju
-        .app
-        .deployment_id
-        .clone()
-        .filter(|_| damaged && ctx.juju.mine.state == UnitState::Member)
-    else {
-        return;
-    };
-    let bootstrap = ctx.juju.app.bootstrap.as_ref();
-    let identity = Identity {
-        deployment_id,
-        unit: ctx.juju.me.clone(),
-        generation: bootstrap.map_or(1, |bootstrap| bootstrap.generation),
-        position: ctx.juju.mine.position.clone(),
-    };
-    let written = workload.write_identity(&identity).await;
-    warn!(
-        error = written.err().map(|error| error.to_string()),
-        "The identity file next to the data was damaged; restored it from the databags"
-    );
 }
 
 /// Describes data on the storage that is not from this deployment, to inform the other units. Returns `None` for a

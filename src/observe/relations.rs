@@ -12,7 +12,10 @@ use std::{
 use futures::future::join_all;
 use tracing::warn;
 
-use crate::unit::context::{CLIENTS, Context, REDIS, Relation};
+use crate::unit::{
+    context::{CLIENTS, Context, REDIS},
+    juju_state::Relation,
+};
 use juju::{Event, ToolError};
 use workload::{Backend as _, Workload};
 

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::unit::{connections::sentinel_client, limits::FROZEN_ASK_LIMIT};
-use planner::limits::HEARD_WITHIN;
+use planner::{
+    fence::Opinion,
+    limits::{FENCE_CONFIRMED_FOR, HEARD_WITHIN},
+};
 use valkey::{Credentials, PrimaryView, SentinelClient, SentinelPeer};
 use workload::{Backend as _, Workload};
 
@@ -134,6 +137,64 @@ fn others_in(file: &str) -> Vec<String> {
     hosts.sort();
     hosts.dedup();
     hosts
+}
+
+/// Asks all Sentinels for their opinion on the local server.
+pub(crate) async fn opinions(
+    workload: &Workload,
+    address: &str,
+    credentials: &Credentials,
+) -> Vec<Opinion> {
+    let reports = ask_all(workload, address, credentials, async |client| {
+        Report::with_votes(client).await.ok()
+    });
+    let opinion = |answer: Option<(Report, u64)>| {
+        answer.map_or(Opinion::Silent, |(report, voted_epoch)| {
+            opinion_of(&report, voted_epoch, address)
+        })
+    };
+    reports
+        .await
+        .unwrap_or_default()
+        .into_iter()
+        .map(opinion)
+        .collect()
+}
+
+fn opinion_of(report: &Report, voted_epoch: u64, address: &str) -> Opinion {
+    let view = &report.view;
+    let opinion = Opinion::of(
+        view.address.host() == address,
+        view.flags.is_down(),
+        view.flags.failover_in_progress(),
+    );
+    if opinion == Opinion::Confirms && (voted_epoch > view.config_epoch || !report.hears(address)) {
+        return Opinion::Hesitates;
+    }
+    opinion
+}
+
+/// Waits for the end of another watcher's election, if one may be running. For hooks that lift the write fence: their
+/// observation shows only Sentinel's own failovers.
+///
+/// # Errors
+///
+/// When the local server is being replaced.
+pub(crate) async fn outwait_election(
+    workload: &Workload,
+    address: &str,
+    credentials: &Credentials,
+) -> anyhow::Result<()> {
+    let mut said = opinions(workload, address, credentials).await;
+    if said.contains(&Opinion::Hesitates) {
+        sleep(FENCE_CONFIRMED_FOR).await;
+        said = opinions(workload, address, credentials).await;
+    }
+    anyhow::ensure!(
+        !said.contains(&Opinion::Denies),
+        "a Sentinel reports another primary"
+    );
+    Ok(())
 }
 
 #[cfg(test)]

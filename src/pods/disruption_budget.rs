@@ -8,7 +8,7 @@ use planner::disruption::{self, Budget};
 use workload::machine;
 
 /// Creates or corrects the budget. Deletes it if somebody else has one for the same pods.
-pub(crate) async fn keep(session: &mut Session, set: &StatefulSet) -> Result<(), ApiError> {
+pub(crate) async fn update(session: &mut Session, set: &StatefulSet) -> Result<(), ApiError> {
     let Budgets { own, foreign } = session.budgets(set).await?;
     let found = own.as_ref().and_then(|own| {
         let since = own

@@ -2,10 +2,7 @@
 
 use tokio::{net::lookup_host, time::timeout};
 
-use crate::{
-    status::Note,
-    unit::{context::Context, limits::DNS_SLOW},
-};
+use crate::unit::{context::Context, limits::DNS_SLOW, note::Note};
 
 /// Returns what the status says about DNS.
 pub async fn note(ctx: &Context) -> Option<Note> {

@@ -5,7 +5,7 @@ use kubernetes::{OwnPod, Session, pod_of_unit};
 use planner::peer_data::Place;
 
 /// Updates this unit's place. It stays as it is while Kubernetes does not answer.
-pub async fn keep(ctx: &mut Context) {
+pub async fn publish(ctx: &mut Context) {
     let (node, zone) = if ctx.api_server().is_some() {
         let Some(pod) = own_pod(ctx).await else {
             return;

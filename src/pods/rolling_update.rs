@@ -7,10 +7,7 @@ use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::{
-    status::Note,
-    unit::{context::Context, limits::POLL_MIN},
-};
+use crate::unit::{context::Context, limits::POLL_MIN, note::Note};
 use kubernetes::{Access, ApiError, Session, StatefulSet, limits::API_ROUNDS_MAX};
 use planner::{
     pause::Pause,
@@ -141,7 +138,7 @@ fn read_order(revision: &str, text: &str) -> Option<Order> {
 }
 
 /// Steers the rolling update once, and returns why it is held, if it is.
-pub async fn keep(ctx: &Context) -> Option<Note> {
+pub async fn reconcile(ctx: &Context) -> Option<Note> {
     let pods = Pods::of(ctx)?;
     let steered = async {
         let mut session = Session::open(&pods.access).await?;

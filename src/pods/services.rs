@@ -1,119 +1,79 @@
 //! Keeps labels and Services on Kubernetes in line with the roles of the servers.
 
-use std::collections::BTreeMap;
-
 use tracing::warn;
 
-use crate::{observe, unit::context::Context};
+use crate::unit::{context::Context, note::Note};
 use kubernetes::{
     self, ApiError, Change, PodRole, Report, Wanted, application_of_unit, pod_of_unit,
 };
 use planner::{
-    Observation, UnitName,
-    facts::Consensus,
-    observation::{self, Process, Server},
+    Observation,
+    roles::{self, Clients},
 };
 
 /// Returns the desired labels and Services, as far as this observation determines them.
 #[must_use]
 pub fn wanted(seen: &Observation) -> Wanted {
-    let primary = certain_primary(seen);
-    let keeper = seen.leader || primary.as_ref() == Some(&seen.me);
-    let mut roles = BTreeMap::new();
-    for unit in seen.units.keys() {
-        let role = if primary.as_ref() == Some(unit) {
-            Some(Some(PodRole::Primary))
-        } else if *unit == seen.me {
-            own_role(seen, primary.is_some())
-        } else if keeper {
-            primary
-                .as_ref()
-                .and_then(|primary| role_of(seen, unit, primary))
-        } else {
-            None
-        };
-        if let Some(role) = role {
-            roles.insert(pod_of_unit(unit.as_str()), role);
-        }
-    }
+    let roles = roles::of_units(seen).into_iter();
     Wanted {
         application: application_of_unit(seen.me.as_str()).to_owned(),
         me: pod_of_unit(seen.me.as_str()),
-        roles,
-        services: keeper,
+        roles: roles
+            .map(|(unit, role)| (pod_of_unit(unit.as_str()), label(role)))
+            .collect(),
+        services: roles::speaks_for_all(seen),
     }
 }
 
-/// Returns the primary if it is certain enough to direct all clients to it.
-///
-/// With three or more units, a majority of the Sentinels has to agree on it. A primary that is cut off from them may
-/// have been replaced.
-pub(crate) fn certain_primary(seen: &Observation) -> Option<UnitName> {
-    let agreed = matches!(seen.consensus(), Consensus::Agreed { .. });
-    seen.primary()
-        .filter(|_| agreed || seen.claimed_members() <= 2)
-}
-
-/// Returns whether clients may read from a server.
-pub(crate) fn readable(server: &Server) -> bool {
-    let syncing = match &server.role {
-        observation::Role::Primary => false,
-        observation::Role::Replica { syncing, .. } => syncing.is_some(),
-    };
-    server.loading.is_none() && !syncing
-}
-
-#[allow(
-    clippy::option_option,
-    reason = "unknown, known to have no role, known to have this role"
-)]
-fn own_role(seen: &Observation, primary_known: bool) -> Option<Option<PodRole>> {
-    let Some(server) = seen.server(&seen.me) else {
-        return (seen.local.server == Process::Stopped).then_some(None);
-    };
-    match &server.role {
-        observation::Role::Replica { .. } => Some(readable(server).then_some(PodRole::Replica)),
-        // Another unit is the primary, so this one is stale.
-        observation::Role::Primary => primary_known.then_some(None),
+/// Returns the label of a pod that gets these clients.
+pub(crate) const fn label(clients: Clients) -> Option<PodRole> {
+    match clients {
+        Clients::Writers => Some(PodRole::Primary),
+        Clients::Readers => Some(PodRole::Replica),
+        Clients::Nobody => None,
     }
 }
 
-#[allow(clippy::option_option, reason = "as in `own_role`")]
-fn role_of(seen: &Observation, unit: &UnitName, primary: &UnitName) -> Option<Option<PodRole>> {
-    let Some(server) = seen.server(unit) else {
-        // If only this unit cannot reach the other one, its role is unknown. If the primary cannot either, it has none.
-        let host = seen.host_of(unit)?;
-        let replicas = &seen.server(primary)?.replicas;
-        let attached = replicas.iter().any(|it| it.host == host && it.online);
-        return (!attached).then_some(None);
-    };
-    match &server.role {
-        observation::Role::Replica { .. } => Some(readable(server).then_some(PodRole::Replica)),
-        observation::Role::Primary => Some(None),
+/// Whether related applications can use the Services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Services {
+    /// They exist, and are the charm's.
+    Usable,
+    /// They do not exist, or belong to somebody else, who must not get the clients' passwords.
+    Unusable,
+    /// Kubernetes was not asked, or did not answer.
+    Unknown,
+}
+
+impl Services {
+    pub(crate) fn exist(self) -> Option<bool> {
+        (self != Self::Unknown).then_some(self == Self::Usable)
     }
 }
 
-/// Updates labels and Services on Kubernetes. The status shows what could not be updated.
-pub async fn keep(ctx: &mut Context, seen: &Observation) {
+/// Updates labels and Services on Kubernetes. Before it changes one, it decides from what `observe_again` returns.
+pub async fn reconcile(
+    ctx: &Context,
+    seen: &Observation,
+    observe_again: impl AsyncFn() -> Observation,
+) -> (Services, Option<Note>) {
     let Some(access) = ctx.api_server() else {
-        return;
+        return (Services::Unknown, None);
     };
-    let intent = seen.intent.clone();
-    let result = {
-        let ctx = &*ctx;
-        let observe_again = async || wanted(&observe::observe(ctx, intent.clone()).await);
-        kubernetes::keep(&access, wanted(seen), observe_again).await
+    let result = kubernetes::keep(&access, wanted(seen), async || {
+        wanted(&observe_again().await)
+    })
+    .await;
+    let services = match &result {
+        Ok(report) if !report.needs_trust() && report.foreign.is_empty() => Services::Usable,
+        Err(error) if !error.is_forbidden() => Services::Unknown,
+        _ => Services::Unusable,
     };
-    ctx.services_exist = match &result {
-        // Clients must not send their passwords to a Service that belongs to somebody else.
-        Ok(report) => Some(!report.needs_trust() && report.foreign.is_empty()),
-        Err(error) if error.is_forbidden() => Some(false),
-        Err(_) => None,
-    };
-    ctx.services_note = note(&ctx.juju.application, &result);
-    if let Some(note) = &ctx.services_note {
-        warn!(unit = %seen.me, reason = note, "Labels and Services are not up to date");
+    let trouble = note(&ctx.juju.application, &result);
+    if let Some(reason) = &trouble {
+        warn!(unit = %seen.me, reason, "Labels and Services are not up to date");
     }
+    (services, trouble.filter(|_| seen.leader).map(Note::problem))
 }
 
 /// Returns the text for the status if something could not be updated.
@@ -183,6 +143,7 @@ pub async fn check(ctx: &Context, seen: &Observation) -> Findings {
 mod tests {
     use super::*;
     use planner::fixture::seen;
+    use planner::{UnitName, observation};
 
     fn text(wanted: &Wanted) -> String {
         let roles = wanted.roles.iter().map(|(pod, role)| {
@@ -242,34 +203,6 @@ mod tests {
             server.role = observation::Role::Primary;
         }
         assert_eq!(text(&wanted(&case)), "0 -, 1 primary");
-    }
-
-    #[test]
-    fn verify_reports_wrong_labels_and_advice() {
-        use crate::actions::{
-            probe::Probes,
-            verify::{Verdict, assess},
-        };
-        let healthy = || assess(&seen("me=0 0:P 1:R 2:R"), &Probes::new());
-        let texts = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect();
-        for (wrong, advice, expected) in [
-            (&[][..], &[][..], Verdict::Ok),
-            (&[], &["Services need trust"], Verdict::Ok),
-            (&["label"], &["Services need trust"], Verdict::Degraded),
-        ] {
-            let found = Findings {
-                wrong: texts(wrong),
-                advice: texts(advice),
-            };
-            let verification = healthy().with_services(found);
-            assert_eq!(verification.verdict, expected, "{wrong:?} {advice:?}");
-            let texts_found: Vec<&str> = verification
-                .findings
-                .iter()
-                .map(|finding| finding.text.as_str())
-                .collect();
-            assert_eq!(texts_found, [wrong, advice].concat(), "the worst first");
-        }
     }
 
     #[test]

@@ -5,12 +5,12 @@ use tracing::warn;
 
 use crate::{
     apply,
-    daemons::{backups, metrics::Facts, offline},
-    data::{history, stale_primary::StalePrimary},
-    relations::monitoring,
-    status, tls,
+    daemons::{metrics::Facts, offline},
+    data::{backup_files, history, stale_primary::StalePrimary},
+    settings, status,
     unit::{
         context::{Context, unix_now},
+        note::{Note, Recheck},
         schedule::ScheduledReconcile,
     },
 };
@@ -44,7 +44,7 @@ pub(super) async fn remember(ctx: &mut Context, seen: &Observation) {
         if history.news.is_some() {
             ctx.juju.mine.history = history.news;
         }
-        if monitoring::listener(ctx).await.is_some()
+        if settings::listener(ctx).await.is_some()
             && let Err(error) = Facts::record(ctx, workload, seen, history.changes.last()).await
         {
             warn!(
@@ -74,12 +74,17 @@ pub(super) async fn schedule(
     seen: &Observation,
     plan: &Plan,
     failure: Option<&Failure>,
+    notes: &[Note],
 ) {
     let Some(workload) = &ctx.workload else {
         return;
     };
     let path = workload.layout().wake();
-    let mut own = ctx.troubles();
+    let texts = |recheck| -> Vec<String> {
+        let due = notes.iter().filter(|it| it.recheck == recheck);
+        due.map(|it| it.text.clone()).collect()
+    };
+    let mut own = texts(Recheck::Later);
     let is_blocked = !own.is_empty()
         || plan
             .reason()
@@ -89,16 +94,15 @@ pub(super) async fn schedule(
     let known = known.and_then(|bytes| String::from_utf8(bytes).ok());
     let before = known.as_deref().and_then(ScheduledReconcile::read);
     let (before, now) = (before.as_ref(), unix_now());
-    let deadline = tls::deadline(ctx).await;
+    let deadlines = notes.iter().filter_map(|it| match it.recheck {
+        Recheck::At(time) => Some(time),
+        _ => None,
+    });
+    let deadline = deadlines.min();
     let deadline_in = deadline.map(|at| at.saturating_sub(now));
     let decided_in = [planner::decided_in(seen), deadline_in];
     let decided_in = decided_in.into_iter().flatten().min();
-    let changing = ctx
-        .users_secret
-        .as_ref()
-        .filter(|_| ctx.credentials_rotating)
-        .map(|secret| format!("change {} of the passwords", secret.number))
-        .or_else(|| ctx.tls_changing.clone());
+    let changing = Some(texts(Recheck::AtOnce).join("\n")).filter(|it| !it.is_empty());
     let next = match (left_open(seen, plan, own), changing) {
         (Some(open), changing) => {
             let open = format!("{open}\n{}", changing.unwrap_or_default());
@@ -107,14 +111,14 @@ pub(super) async fn schedule(
         (None, Some(changing)) => Some(ScheduledReconcile::at_once(before, &changing, now)),
         (None, None) => deadline.map(ScheduledReconcile::at_deadline),
     };
-    let noted = match next {
+    let written = match next {
         Some(next) => {
             let text = next.to_string();
             workload.write(&path, text.as_bytes(), 0o600).await
         }
         None => workload.remove(&path).await,
     };
-    if let Err(error) = noted {
+    if let Err(error) = written {
         warn!(error = %error, "Cannot schedule the next reconcile");
     }
     // The planner starts the watcher together with the server. A unit that is blocked before that needs it, too: Juju
@@ -136,17 +140,18 @@ pub(super) async fn show(
     seen: &Observation,
     plan: &Plan,
     failure: Option<&Failure>,
-    leaving: bool,
+    notes: &[Note],
     shown_version: Option<String>,
 ) -> anyhow::Result<()> {
+    let leaving = seen.intent == Intent::Leave;
     // No hook may come for long: what is shown now stays.
     let detached = leaving && ctx.juju.mine.state == UnitState::Detached;
-    let unit = match (failure, &ctx.missing) {
+    let unit = match (failure, status::without_server(notes)) {
         // The planner knows only that there is no server, not why.
-        (_, Some(missing)) => status::with_role(seen, missing.clone()),
-        (Some(failure), None) if plan.reason().is_none() => status::with_causes(
-            ctx,
+        (_, Some(missing)) => status::with_role(seen, missing),
+        (Some(failure), None) if plan.reason().is_none() => status::with_notes(
             status::with_role(seen, status::of_failure(&failure.error)),
+            notes,
         ),
         _ if detached => status::of_reason(&Reason::Detached),
         _ if leaving => status::of_reason(&Reason::Leaving),
@@ -156,8 +161,10 @@ pub(super) async fn show(
                 None => Vec::new(),
             };
             let missed = sets.iter().any(StalePrimary::may_be_missed);
-            let mut unit = status::of_unit(ctx, seen, plan);
-            if unit.kind == StatusKind::Active && backups::is_closed(ctx.workload.as_ref()).await {
+            let mut unit = status::after_reconcile(ctx, seen, plan, notes);
+            if unit.kind == StatusKind::Active
+                && backup_files::is_closed(ctx.workload.as_ref()).await
+            {
                 unit.kind = StatusKind::Maintenance;
             }
             status::with_preserved(unit, &seen.me, missed)

@@ -8,13 +8,15 @@ use std::collections::BTreeSet;
 use tracing::{debug, info, warn};
 
 use crate::{
-    apply::{self, PRIVATE},
+    apply,
     data::history,
     observe,
-    relations::{clients, peers},
+    pods::services::Services,
+    relations::{endpoints, peers, publish},
     unit::{
         connections::sentinel_client,
-        context::{Context, Relation, unix_now},
+        context::{Context, PRIVATE, unix_now},
+        juju_state::Relation,
         schedule::ScheduledReconcile,
     },
 };
@@ -97,7 +99,7 @@ impl Published {
         if *intent != Intent::Reconcile || !is_on_machine(ctx) {
             return Self(None);
         }
-        Self(clients::published_host(ctx).await)
+        Self(publish::published_host(ctx).await)
     }
 
     /// Publishes a new primary without waiting for the old one, or for units that are down. If it did, it returns its
@@ -117,16 +119,18 @@ impl Published {
             return Ok(None);
         };
         let seen = observe::observe_without(ctx, Intent::Reconcile, &silent).await;
-        if seen.local.watch != Process::Running || clients::primary_host(ctx, &seen).is_none() {
+        if seen.local.watch != Process::Running
+            || endpoints::primary_host(ctx, &seen, Services::Unknown).is_none()
+        {
             return Ok(None);
         }
         let old = self.0.take();
-        clients::answer_all(ctx, &seen).await;
+        publish::answer_all(ctx, &seen).await;
         // An answer that cannot be changed must not keep every hook from its other work.
-        if clients::published_host(ctx).await == old {
+        if publish::published_host(ctx).await == old {
             return Ok(None);
         }
-        let workload = apply::workload(ctx)?;
+        let workload = ctx.require_workload()?;
         let wake = ScheduledReconcile::at_once(None, "a new primary was published", unix_now());
         let (path, wake) = (workload.layout().wake(), wake.to_string());
         if workload

@@ -9,9 +9,8 @@ use tracing::warn;
 
 use crate::{
     apply,
-    daemons::backups::{Closure, File as _, Settings, State},
-    unit::context::Context,
-    users,
+    data::backup_files::{Closure, File as _, Settings, State},
+    unit::{context::Context, note::Note, secrets},
 };
 use backup::{Location, Policy, Provider, Proxies, Store};
 use juju::{
@@ -20,7 +19,7 @@ use juju::{
 };
 use planner::peer_data::{Databag, UnitState, changed_keys};
 use valkey::configuration::Persistence;
-use workload::{Backend as _, Service, Stop, Workload, limits::SMALL_STOP_LIMIT, machine};
+use workload::{Service, Workload, machine};
 
 const OPTION: &str = "backup-store";
 
@@ -45,9 +44,10 @@ enum Given {
 /// # Errors
 ///
 /// When the leadership was lost. Everything else is shown in the status.
-pub async fn keep(ctx: &mut Context) -> anyhow::Result<()> {
+pub async fn reconcile(ctx: &Context) -> anyhow::Result<Vec<Note>> {
+    let mut notes = Vec::new();
     let Some(workload) = ctx.workload.clone() else {
-        return Ok(());
+        return Ok(notes);
     };
     let configured = Box::pin(configure(ctx, &workload)).await;
     let mut note = None;
@@ -75,35 +75,17 @@ pub async fn keep(ctx: &mut Context) -> anyhow::Result<()> {
         }
         Err(error) => {
             warn!(error = format!("{error:#}"), "Cannot configure backups");
-            ctx.rejected_options
-                .push(format!("cannot configure backups: {error:#}"));
+            notes.push(Note::rejected(format!(
+                "cannot configure backups: {error:#}"
+            )));
         }
     }
     if Closure::read(&workload).await.is_some() {
         let state = State::read(&workload).await.unwrap_or_default();
         note = Some(state.note_while_closed());
     }
-    ctx.backup_note = note;
-    Ok(())
-}
-
-/// Stops the service, if it runs.
-///
-/// # Errors
-///
-/// When it does not exit.
-pub async fn stop(ctx: &Context) -> anyhow::Result<()> {
-    if let Some(workload) = &ctx.workload
-        && workload
-            .read(&workload.layout().backup_file(Settings::NAME))
-            .await
-            .is_ok_and(|it| it.is_some())
-    {
-        workload
-            .stop(Service::Backup, Stop::surely(SMALL_STOP_LIMIT))
-            .await?;
-    }
-    Ok(())
+    notes.extend(note.map(Note::work));
+    Ok(notes)
 }
 
 /// Writes or removes the service's settings. Returns the application whose credentials are missing, if any.
@@ -111,7 +93,7 @@ async fn configure(ctx: &Context, workload: &Workload) -> anyhow::Result<Option<
     let known = Settings::read(workload).await;
     let (provider, fields) = match given(ctx).await? {
         Given::Nothing if known.is_some() => {
-            stop(ctx).await?;
+            apply::stop_backup(ctx).await?;
             State::remove(workload).await?;
             return Settings::remove(workload).await.map(|()| None);
         }
@@ -162,7 +144,7 @@ async fn given(ctx: &Context) -> anyhow::Result<Given> {
         .into_iter()
         .filter(|(endpoint, _)| ctx.juju.is_related(endpoint) == Some(true));
     match (
-        users::internal::read_named(ctx, OPTION).await?,
+        secrets::read_named(ctx, OPTION).await?,
         related.next(),
         related.next(),
     ) {

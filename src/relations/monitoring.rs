@@ -5,58 +5,35 @@
 
 mod payloads;
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use tracing::warn;
 
-use crate::unit::{
-    context::{Context, WatchFile, shown},
-    limits::METRICS_PORT,
+use crate::{
+    settings::listener,
+    unit::{
+        context::{AGENT, Context, METRICS, shown},
+        note::Note,
+    },
 };
 use planner::peer_data::{Databag, changed_keys};
 use valkey::Endpoint;
-use workload::{Backend as _, Workload};
+use workload::Workload;
 
 use self::payloads::Topology;
 
-const AGENT: &str = "cos-agent";
-const METRICS: &str = "metrics-endpoint";
 const DASHBOARD: &str = "grafana-dashboard";
 const LOGGING: &str = "logging";
-
-/// Returns the host and the port on which this unit serves metrics; `None` if nobody wants them.
-pub async fn listener(ctx: &Context) -> Option<(String, u16)> {
-    let address = ctx.juju.address.as_str();
-    if let Some(port) = ctx.options.metrics_port {
-        return Some((address.to_owned(), port));
-    }
-    let host = match ctx.juju.is_related(METRICS).zip(ctx.juju.is_related(AGENT)) {
-        Some((false, false)) => return None,
-        // The agent runs on this machine. Units that share one have loopback addresses of their own.
-        Some((false, true)) if !address.parse().is_ok_and(|it: IpAddr| it.is_loopback()) => {
-            "127.0.0.1"
-        }
-        Some(_) => address,
-        // Nothing changes while the relations are unknown.
-        None => {
-            let workload = ctx.workload.as_ref()?;
-            return WatchFile::read(&workload.layout().watch_file())
-                .await
-                .ok()?
-                .metrics;
-        }
-    };
-    Some((host.to_owned(), METRICS_PORT))
-}
 
 /// Brings all relations for monitoring up to date.
 ///
 /// # Errors
 ///
 /// When the leadership was lost. Everything else is shown in the status, and a later hook tries again.
-pub async fn keep(ctx: &mut Context) -> anyhow::Result<()> {
+pub async fn reconcile(ctx: &Context) -> anyhow::Result<Option<Note>> {
+    let mut first = None;
     for endpoint in [AGENT, METRICS, DASHBOARD, LOGGING] {
         match keep_endpoint(ctx, endpoint).await {
             Ok(()) => {}
@@ -67,12 +44,11 @@ pub async fn keep(ctx: &mut Context) -> anyhow::Result<()> {
                     error = format!("{error:#}"),
                     "Monitoring is incomplete"
                 );
-                ctx.monitoring_note
-                    .get_or_insert(shown(&format!("endpoint {endpoint}: {error:#}")));
+                first.get_or_insert(shown(&format!("endpoint {endpoint}: {error:#}")));
             }
         }
     }
-    Ok(())
+    Ok(first.map(|text| Note::problem(text).until_solved()))
 }
 
 async fn keep_endpoint(ctx: &Context, endpoint: &str) -> anyhow::Result<()> {

@@ -9,27 +9,39 @@
 
 use tracing::warn;
 
-use crate::unit::context::{Context, REDIS, shown};
+use crate::{
+    pods::services::Services,
+    unit::{
+        context::{Context, REDIS, shown},
+        note::{Note, Recheck},
+    },
+    users::grant::give_to_all,
+};
 use planner::{
     Observation,
     peer_data::{Databag, changed_keys},
 };
 use valkey::{configuration::open_default_user, limits::SERVER_PORT};
 
-use super::clients::{give_to_all, primary_host};
+use super::endpoints::primary_host;
 
 /// Tells related applications where the primary is, if they may use it.
 ///
 /// # Errors
 ///
-/// When the leadership was lost. Everything else is shown in the status, and the next hook tries again.
-pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
-    let trouble = match publish(ctx, seen).await {
+/// When the leadership was lost.
+pub async fn reconcile(
+    ctx: &Context,
+    seen: &Observation,
+    services: Services,
+) -> anyhow::Result<Option<Note>> {
+    let trouble = match publish(ctx, seen, services).await {
         Err(error) if ctx.tools.was_deposed() => return Err(error),
         Err(error) => format!("{error:#}"),
-        Ok(()) if ctx.juju.redis_relations.is_empty() || ctx.is_open() => return Ok(()),
         // The leader says it for all units.
-        Ok(()) if !seen.leader => return Ok(()),
+        Ok(()) if ctx.juju.redis_relations.is_empty() || ctx.is_open() || !seen.leader => {
+            return Ok(None);
+        }
         Ok(()) if ctx.options.access_without_password => {
             "no access while option users declares `default`".to_owned()
         }
@@ -37,9 +49,11 @@ pub async fn keep(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
     };
     let trouble = shown(&format!("endpoint {REDIS}: {trouble}"));
     warn!(reason = trouble, "An application cannot use the servers");
-    let notes = ctx.clients_note.take().into_iter().chain([trouble]);
-    ctx.clients_note = Some(notes.collect::<Vec<_>>().join("; "));
-    Ok(())
+    Ok(Some(if seen.leader {
+        Note::problem(trouble).until_solved()
+    } else {
+        Note::unshown(trouble, Recheck::Later)
+    }))
 }
 
 /// Returns whether this unit has published another primary than the current one; `None` if that cannot be known now.
@@ -47,7 +61,7 @@ pub(super) async fn names_previous_primary(ctx: &Context, seen: &Observation) ->
     let Some(relation) = ctx.juju.redis_relations.first() else {
         return Some(false);
     };
-    let primary = primary_host(ctx, seen)?;
+    let primary = primary_host(ctx, seen, Services::Unknown)?;
     let known = ctx.tools.relation_get(relation, &ctx.env.unit).await.ok()?;
     Some(known.get("hostname").is_some_and(|named| *named != primary))
 }
@@ -60,11 +74,15 @@ pub(super) async fn published_host(ctx: &Context) -> Option<String> {
 }
 
 /// Publishes the address of the primary while the servers are open, and withdraws it otherwise.
-pub(super) async fn publish(ctx: &Context, seen: &Observation) -> anyhow::Result<()> {
+pub(super) async fn publish(
+    ctx: &Context,
+    seen: &Observation,
+    services: Services,
+) -> anyhow::Result<()> {
     let (mut host, mut port) = (String::new(), String::new());
     if ctx.is_open() {
         // While no primary is certain, the applications keep the last one: it may come back.
-        let Some(primary) = primary_host(ctx, seen) else {
+        let Some(primary) = primary_host(ctx, seen, services) else {
             return Ok(());
         };
         (host, port) = (primary, SERVER_PORT.to_string());

@@ -1,14 +1,20 @@
 //! Derives the settings of the server and of Sentinel from the options and the charm's state.
 
-use std::{collections::BTreeMap, path::PathBuf};
+pub(crate) mod manual;
+
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 use anyhow::Context as _;
 
 use crate::{
-    daemons::backups,
-    data::memory,
+    data::{backup_files, memory},
     tls::peer_tls,
-    unit::{connections::endpoint, context::Context},
+    unit::{
+        connections::endpoint,
+        context::{AGENT, Context, METRICS},
+        limits::METRICS_PORT,
+        watch_file::WatchFile,
+    },
 };
 use planner::{detection::Detection, observation::Settings};
 use valkey::{
@@ -229,7 +235,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
         .as_ref()
         .map(|sample| start_digest(sample, started_as.as_deref()))
         .unwrap_or_default();
-    let is_closed = backups::is_closed(ctx.workload.as_ref()).await;
+    let is_closed = backup_files::is_closed(ctx.workload.as_ref()).await;
     let pause = ctx.pause;
     match (&ctx.option_problem, &ctx.juju.mine.settings) {
         (Some(problem), running) => Settings {
@@ -255,6 +261,31 @@ pub async fn wanted(ctx: &Context) -> Settings {
             pause,
         },
     }
+}
+
+/// Returns the host and the port on which this unit serves metrics; `None` if nobody wants them.
+pub async fn listener(ctx: &Context) -> Option<(String, u16)> {
+    let address = ctx.juju.address.as_str();
+    if let Some(port) = ctx.options.metrics_port {
+        return Some((address.to_owned(), port));
+    }
+    let host = match ctx.juju.is_related(METRICS).zip(ctx.juju.is_related(AGENT)) {
+        Some((false, false)) => return None,
+        // The agent runs on this machine. Units that share one have loopback addresses of their own.
+        Some((false, true)) if !address.parse().is_ok_and(|it: IpAddr| it.is_loopback()) => {
+            "127.0.0.1"
+        }
+        Some(_) => address,
+        // Nothing changes while the relations are unknown.
+        None => {
+            let workload = ctx.workload.as_ref()?;
+            return WatchFile::read(&workload.layout().watch_file())
+                .await
+                .ok()?
+                .metrics;
+        }
+    };
+    Some((host.to_owned(), METRICS_PORT))
 }
 
 #[cfg(test)]

@@ -3,7 +3,13 @@
 //!
 //! A message says what works, then which unit or thing is missing, then what to do if a person has to act.
 
-use crate::{data::last_start::Failure, unit::context::Context};
+use crate::{
+    data::last_start::Failure,
+    unit::{
+        context::Context,
+        note::{Note, Recheck, Urgency},
+    },
+};
 use juju::hook_tools::{Status, StatusKind};
 use planner::{
     Observation, Plan, Reason, Severity, UnitName, invariants,
@@ -11,98 +17,53 @@ use planner::{
     observation::{Lease, Role},
     peer_data::{LockPurpose, UnitState},
 };
-use valkey::flaws::Warning;
 use workload::{Workload, WorkloadError, systemd::kernel_complaints};
 
-/// Returns the unit's status after a reconcile that ended with `plan`.
+/// Returns the unit's status for `plan`, as far as it is known without a reconcile.
 #[must_use]
 pub fn of_unit(ctx: &Context, seen: &Observation, plan: &Plan) -> Status {
+    after_reconcile(ctx, seen, plan, &of_deployment(ctx, seen))
+}
+
+/// Returns the unit's status after a reconcile that ended with `plan` and these `notes`.
+pub(crate) fn after_reconcile(
+    ctx: &Context,
+    seen: &Observation,
+    plan: &Plan,
+    notes: &[Note],
+) -> Status {
     if let Some(problem) = &ctx.option_problem {
         return with_role(seen, Status::new(StatusKind::Blocked, problem.clone()));
     }
-    let rejected = ctx.rejected_options.join("; ");
-    let own = match &ctx.credentials_pending {
-        _ if !rejected.is_empty() => Some(Status::new(StatusKind::Blocked, rejected)),
-        Some(units) => Some(Status::new(
-            StatusKind::Maintenance,
-            format!("changing the passwords: waiting for {units}"),
-        )),
-        None => None,
+    let said = |urgency, kind| {
+        let texts = notes.iter().filter(|it| it.urgency == urgency);
+        let texts: Vec<&str> = texts.map(|it| it.text.as_str()).collect();
+        (!texts.is_empty()).then(|| Status::new(kind, texts.join("; ")))
     };
-    let status = of_observation(seen, plan, own);
-    let notes = notes(ctx, seen);
-    with_notes(status, &notes)
+    let own = said(Urgency::Rejected, StatusKind::Blocked)
+        .or_else(|| said(Urgency::Progress, StatusKind::Maintenance));
+    with_notes(of_observation(seen, plan, own), notes)
 }
 
-/// How urgent a note is. Juju's table shows only the first 120 characters of a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Urgency {
-    /// A person has to act, although the unit works.
-    Blocking,
-    /// It explains whatever else is wrong, so every status has it.
-    Cause,
-    /// Something does not work, although the unit is active.
-    Problem,
-    /// It stays until somebody changes the deployment.
-    Permanent,
+/// Returns the status of a unit that has no server to run, if the notes say so.
+pub(crate) fn without_server(notes: &[Note]) -> Option<Status> {
+    notes.iter().find_map(|note| {
+        let kind = match note.urgency {
+            Urgency::NoServer { blocked: true } => StatusKind::Blocked,
+            Urgency::NoServer { blocked: false } => StatusKind::Waiting,
+            _ => return None,
+        };
+        Some(Status::new(kind, note.text.clone()))
+    })
 }
 
-/// Something that a status says in addition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Note {
-    urgency: Urgency,
-    text: String,
-    /// Whether the charm has to look again by itself, because no event announces the end.
-    recheck: bool,
-}
-
-impl Note {
-    fn new(urgency: Urgency, text: impl Into<String>) -> Self {
-        Self {
-            urgency,
-            text: text.into(),
-            recheck: false,
-        }
-    }
-
-    pub(crate) fn blocking(text: impl Into<String>) -> Self {
-        Self::new(Urgency::Blocking, text)
-    }
-
-    pub(crate) fn cause(text: impl Into<String>) -> Self {
-        Self::new(Urgency::Cause, text)
-    }
-
-    pub(crate) fn problem(text: impl Into<String>) -> Self {
-        Self::new(Urgency::Problem, text)
-    }
-
-    pub(crate) fn until_solved(self) -> Self {
-        Self {
-            recheck: true,
-            ..self
-        }
-    }
-
-    /// Returns the text, if the charm has to look again.
-    pub(crate) fn pending(&self) -> Option<String> {
-        self.recheck.then(|| self.text.clone())
-    }
-}
-
-/// Collects the notes of a unit. What concerns the whole application, or stays for good, only the leader shows.
-fn notes(ctx: &Context, seen: &Observation) -> Vec<Note> {
-    let common = [&ctx.clients_note, &ctx.services_note]
-        .into_iter()
-        .filter(|_| seen.leader);
-    let problems = [&ctx.backup_note, &ctx.tls_note].into_iter().chain(common);
-    let mut notes: Vec<Note> = problems.flatten().map(Note::problem).collect();
-    notes.extend(ctx.notes.iter().cloned());
+/// Returns the notes on how the application is set up. What stays for good, only the leader shows.
+pub(crate) fn of_deployment(ctx: &Context, seen: &Observation) -> Vec<Note> {
+    let mut notes: Vec<Note> = ctx.rejected_options.iter().map(Note::rejected).collect();
     notes.extend(
-        [&ctx.monitoring_note, &ctx.manual_settings]
-            .into_iter()
-            .flatten()
-            .map(Note::problem),
+        ctx.option_problem
+            .iter()
+            .map(|it| Note::unshown(it, Recheck::Later)),
     );
     if seen.leader {
         let kernel = match &ctx.workload {
@@ -112,22 +73,20 @@ fn notes(ctx: &Context, seen: &Observation) -> Vec<Note> {
         let permanent = [
             (seen.members().len() == 2).then(|| "no automatic failover with two units".to_owned()),
             planner::spread::crowded(seen).map(|it| it.to_string()),
-            ctx.warning.as_ref().map(Warning::short),
             kernel.first().map(|it| format!("kernel setting {it}")),
         ];
-        notes.extend(
-            permanent
-                .into_iter()
-                .flatten()
-                .map(|it| Note::new(Urgency::Permanent, it)),
-        );
+        notes.extend(permanent.into_iter().flatten().map(Note::permanent));
     }
     notes
 }
 
 /// Adds notes to a status, the most urgent first.
-fn with_notes(mut status: Status, notes: &[Note]) -> Status {
-    let mut notes = Vec::from_iter(notes);
+pub(crate) fn with_notes(mut status: Status, notes: &[Note]) -> Status {
+    let added = Urgency::Blocking..=Urgency::Permanent;
+    let mut notes: Vec<&Note> = notes
+        .iter()
+        .filter(|it| added.contains(&it.urgency))
+        .collect();
     notes.sort_by_key(|note| note.urgency);
     let is_active = status.kind == StatusKind::Active;
     for note in notes {
@@ -141,12 +100,6 @@ fn with_notes(mut status: Status, notes: &[Note]) -> Status {
         }
     }
     status
-}
-
-/// Adds what explains a failure to its status.
-#[must_use]
-pub fn with_causes(ctx: &Context, status: Status) -> Status {
-    with_notes(status, &ctx.notes)
 }
 
 /// Returns the status for an observation and its plan. `own` is a status that the planner does not know about.
@@ -476,7 +429,8 @@ mod tests {
     #[test]
     fn notes_are_ordered_by_urgency_and_only_causes_are_added_to_other_trouble() {
         let notes = [
-            Note::new(Urgency::Permanent, "old"),
+            Note::permanent("old"),
+            Note::unshown("soon", Recheck::Later),
             Note::problem("backups"),
             Note::cause("memory"),
         ];

@@ -10,13 +10,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tracing::info;
 
-use crate::{
-    apply::PRIVATE,
-    unit::{
-        context::{Context, shown, unix_now},
-        limits::REPLACEMENT_SECONDS,
-    },
-    users::internal::{SecretProblem, read_named},
+use crate::unit::{
+    context::{Context, PRIVATE, shown, unix_now},
+    limits::REPLACEMENT_SECONDS,
+    note::Note,
+    secrets::{SecretProblem, read_named},
 };
 use juju::Event;
 use planner::peer_data::Databag;
@@ -175,7 +173,11 @@ impl Request {
 /// Returns the key from option `tls-client-private-key`; `None` if the option is not set.
 ///
 /// While its secret cannot be used, the key of the `known` request stays in use.
-async fn chosen_key(ctx: &mut Context, known: Option<&Request>) -> anyhow::Result<Option<String>> {
+async fn chosen_key(
+    ctx: &Context,
+    known: Option<&Request>,
+    notes: &mut Vec<Note>,
+) -> anyhow::Result<Option<String>> {
     let option = "tls-client-private-key";
     let key = match read_named(ctx, option).await {
         Ok(None) => return Ok(None),
@@ -190,7 +192,7 @@ async fn chosen_key(ctx: &mut Context, known: Option<&Request>) -> anyhow::Resul
     };
     match key {
         Err(error) if error.is::<SecretProblem>() => {
-            ctx.rejected_options.push(format!("{error:#}"));
+            notes.push(Note::rejected(format!("{error:#}")));
             let known = known.map(|known| known.key.clone());
             known.context("a certificate needs a private key").map(Some)
         }
@@ -266,23 +268,23 @@ impl Issuer {
     /// Returns how far the certificate for the local server is.
     ///
     /// Asks for a certificate if there is no request for these `hosts`, or if the certificate that the server has,
-    /// `served`, needs to be renewed.
+    /// `served`, needs to be renewed. `chosen` are those of the hosts that a person has named.
     ///
     /// # Errors
     ///
     /// When the issuer refuses the request or has sent nothing that can be used, or a hook tool fails.
     pub async fn certificate(
         &self,
-        ctx: &mut Context,
-        hosts: &BTreeSet<String>,
+        ctx: &Context,
+        [hosts, chosen]: [&BTreeSet<String>; 2],
         served: &str,
+        notes: &mut Vec<Note>,
     ) -> anyhow::Result<Progress> {
         let workload = ctx.workload.clone().context("there is no storage")?;
         let known = Request::read(&workload).await?;
-        let key = chosen_key(ctx, known.as_ref()).await?;
-        let ctx = &*ctx;
+        let key = chosen_key(ctx, known.as_ref(), notes).await?;
         let is_narrow = ctx.juju.config.get(ONLY_CHOSEN).and_then(Value::as_bool) == Some(true);
-        let hosts = if is_narrow { &ctx.extra_hosts } else { hosts };
+        let hosts = if is_narrow { chosen } else { hosts };
         anyhow::ensure!(
             !hosts.is_empty(),
             "option `{ONLY_CHOSEN}` needs a name in option `certificate-extra-sans`"
@@ -331,7 +333,7 @@ impl Issuer {
             Some(key) => key,
             None => wish.key.unwrap_or(KeyKind::Rsa).create()?,
         };
-        let (name, now) = (wish.common_name(&ctx.extra_hosts), machine::now());
+        let (name, now) = (wish.common_name(chosen), machine::now());
         let text = certificate::request(name, &wish.hosts, &key, now)?;
         let request = Request {
             relation: self.relation.clone(),

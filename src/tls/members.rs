@@ -4,15 +4,19 @@
 //! decides, and each unit changes its own server and Sentinel. They change back in the reverse order. The ports without TLS
 //! stay open, so a change that was interrupted can always be continued or undone.
 
-use anyhow::Context as _;
+use std::time::Duration;
 
-use crate::{
-    apply::{self, PRIVATE},
-    tls,
-    unit::{context::Context, limits::TRUSTED_AUTHORITIES_MAX},
+use anyhow::Context as _;
+use tracing::debug;
+
+use crate::unit::{
+    connections::sentinel_client,
+    context::{Context, PRIVATE},
+    limits::TRUSTED_AUTHORITIES_MAX,
+    note::{Note, Recheck},
 };
 use juju::hook_tools::PortRange;
-use planner::{Observation, UnitName};
+use planner::Observation;
 use valkey::{
     configuration::TLS_REPLICATION,
     limits::{FAILOVER_TIMEOUT, SENTINEL_TLS_PORT},
@@ -20,6 +24,7 @@ use valkey::{
 use workload::{Backend as _, Workload, machine};
 
 use super::{
+    authority,
     certificate::{Certificate, as_anchor, private_key_in},
     peer_tls,
 };
@@ -40,7 +45,7 @@ async fn keep_client_certificate(ctx: &Context, workload: &Workload) -> anyhow::
     if old.ends_with(&tls.authority) && private_key_in(&old).is_some() {
         return Ok(false);
     }
-    let authority = tls::read_authority(ctx, &tls.secret.parse()?).await?;
+    let authority = authority::read_authority(ctx, &tls.secret.parse()?).await?;
     let new = authority.issue_to_client(ctx.juju.me.as_str(), machine::now())?;
     workload.write(&path, new.as_bytes(), PRIVATE).await?;
     Ok(true)
@@ -83,27 +88,14 @@ pub fn trust(ctx: &Context) -> Option<String> {
     peer_tls::trusted(ctx).map(|text| peer_tls::digest(&[&text]))
 }
 
-/// Returns a member that answers, but does not accept TLS yet or does not trust all authorities.
-pub(super) fn behind(ctx: &Context, seen: &Observation) -> Option<UnitName> {
-    let trust = trust(ctx);
-    let mut members = seen.members();
-    // A unit that is down learns what was decided when it comes back.
-    members.retain(|unit| seen.server(unit).is_some() || seen.sentinel(unit).is_some());
-    members.into_iter().find(|unit| {
-        let known = seen.units.get(unit).map(|known| &known.data);
-        let data = if *unit == seen.me {
-            Some(&ctx.juju.mine)
-        } else {
-            known
-        };
-        data.is_none_or(|data| data.trusts.is_none() || data.trusts != trust)
-    })
-}
-
 /// Tells Juju and the other units how the local server and Sentinel use TLS.
-pub(super) async fn publish(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
+pub(super) async fn publish(
+    ctx: &mut Context,
+    seen: &Observation,
+    notes: &mut Vec<Note>,
+) -> anyhow::Result<()> {
     let Some(on) = peer_tls::wanted(ctx) else {
-        return has_left(ctx).await.map(drop);
+        return has_left(ctx, notes).await.map(drop);
     };
     let workload = ctx.workload.clone().context("there is no storage")?;
     let (with_tls, digest) = peer_tls::of_sentinel(ctx, &workload).await;
@@ -117,23 +109,27 @@ pub(super) async fn publish(ctx: &mut Context, seen: &Observation) -> anyhow::Re
     }
     if is_current {
         ctx.juju.mine.trusts = trust(ctx);
-        apply::set_patience(ctx, &ctx.juju.address, FAILOVER_TIMEOUT, None).await;
+        set_failover_timeout(ctx, &ctx.juju.address, FAILOVER_TIMEOUT, None).await;
     }
     let replicates = seen.local.runtime.get(TLS_REPLICATION);
-    let replicates = replicates.is_some_and(|value| value == "yes");
-    // A Sentinel that still has to change uses what was decided before.
-    ctx.juju.mine.uses_tls = replicates || on || (!is_current && ctx.juju.mine.uses_tls);
-    let decided = ctx.juju.app_wanted.tls.as_ref();
-    let is_complete =
-        is_current && replicates == on && decided.is_some_and(|tls| tls.members == on);
-    if !is_complete {
-        ctx.tls_changing = Some(format!("use TLS between the units {on} {is_current}"));
+    let phase = planner::tls::Phase {
+        committed: on,
+        decided: ctx.juju.app_wanted.tls.as_ref().map(|tls| tls.members),
+        sentinel_is_current: is_current,
+        server_uses_it: replicates.is_some_and(|value| value == "yes"),
+    };
+    ctx.juju.mine.uses_tls = phase.is_used(ctx.juju.mine.uses_tls);
+    if !phase.is_complete() {
+        notes.push(Note::unshown(
+            format!("use TLS between the units {on} {is_current}"),
+            Recheck::AtOnce,
+        ));
     }
     Ok(())
 }
 
 /// Returns whether the local Sentinel uses no TLS any more. Until then, the next hook restarts it.
-pub(super) async fn has_left(ctx: &mut Context) -> anyhow::Result<bool> {
+pub(super) async fn has_left(ctx: &mut Context, notes: &mut Vec<Note>) -> anyhow::Result<bool> {
     let workload = ctx.workload.clone().context("there is no storage")?;
     if ctx.juju.mine.trusts.take().is_some() {
         ctx.tools
@@ -142,9 +138,36 @@ pub(super) async fn has_left(ctx: &mut Context) -> anyhow::Result<bool> {
     }
     let has_left = peer_tls::is_sentinel_current(ctx, &workload).await;
     if !has_left {
-        ctx.tls_changing = Some("restart Sentinel without TLS".to_owned());
+        notes.push(Note::unshown(
+            "restart Sentinel without TLS",
+            Recheck::AtOnce,
+        ));
     }
     Ok(has_left)
+}
+
+/// Sets the time limit for failovers of the Sentinel at `host`; with `only`, if it uses TLS among the members or not.
+///
+/// A Sentinel that does not answer is no problem here: a restart restores its limit.
+pub async fn set_failover_timeout(ctx: &Context, host: &str, limit: Duration, only: Option<bool>) {
+    let set = async {
+        let client = sentinel_client(host, ctx.require_credentials()?).await?;
+        let known = client.primary().await?;
+        let limit = limit.as_millis();
+        let differs = known.is_some_and(|it| u128::from(it.failover_timeout_ms) != limit);
+        if differs && (only.is_none() || only == Some(client.uses_tls().await?)) {
+            let limit = limit.to_string();
+            client.set(&[("failover-timeout", &limit)]).await?;
+        }
+        anyhow::Ok(())
+    };
+    if let Err(error) = set.await {
+        debug!(
+            host,
+            error = format!("{error:#}"),
+            "Cannot set Sentinel's time limit"
+        );
+    }
 }
 
 #[cfg(test)]

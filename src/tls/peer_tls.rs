@@ -32,11 +32,13 @@ pub fn trusted(ctx: &Context) -> Option<String> {
 /// Returns whether the members use TLS among themselves; `None` if they need not even accept it.
 #[must_use]
 pub fn wanted(ctx: &Context) -> Option<bool> {
-    let decided = ctx.juju.app.tls.as_ref();
-    let on = decided.is_some_and(|tls| tls.members);
-    let peers = ctx.juju.peers.values().map(|unit| &unit.data);
-    let is_used = peers.chain([&ctx.juju.mine]).any(|unit| unit.uses_tls);
-    (on || is_used || ctx.options.peer_tls).then_some(on)
+    let units = ctx
+        .juju
+        .peers
+        .values()
+        .map(|unit| &unit.data)
+        .chain([&ctx.juju.mine]);
+    planner::tls::between_members(ctx.options.peer_tls, ctx.juju.app.tls.as_ref(), units)
 }
 
 /// Returns whether all members have changed to TLS.

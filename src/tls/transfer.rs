@@ -7,14 +7,15 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use serde_json::Value;
 
-use crate::{
-    apply::PRIVATE,
-    unit::{context::Context, limits::CLIENT_AUTHORITIES_MAX},
+use crate::unit::{
+    context::{Context, PRIVATE},
+    limits::CLIENT_AUTHORITIES_MAX,
+    note::Note,
 };
 use planner::peer_data::Databag;
 use workload::{Backend as _, Workload};
 
-use super::{certificate::certificates_in, peer_tls};
+use super::{certificate::certificates_in, note, peer_tls};
 
 /// The endpoint in the charm's metadata.
 const ENDPOINT: &str = "certificate-transfer";
@@ -33,16 +34,20 @@ pub struct File {
 /// # Errors
 ///
 /// When a hook tool fails, or the file cannot be written.
-pub async fn keep(ctx: &mut Context, workload: &Workload) -> anyhow::Result<Option<File>> {
+pub async fn write_file(
+    ctx: &Context,
+    workload: &Workload,
+    notes: &mut Vec<Note>,
+) -> anyhow::Result<Option<File>> {
     let received = received(ctx).await?;
     if received.is_empty() {
         return Ok(None);
     }
     if received.len() > CLIENT_AUTHORITIES_MAX {
-        ctx.tls_note = Some(format!(
-            "TLS: only {CLIENT_AUTHORITIES_MAX} of the {} authorities from {ENDPOINT} are trusted",
+        notes.push(note(&format!(
+            "only {CLIENT_AUTHORITIES_MAX} of the {} authorities from {ENDPOINT} are trusted",
             received.len()
-        ));
+        )));
     }
     let mut new = match peer_tls::settings(ctx, workload.layout()) {
         Some(peers) => peer_tls::text(workload, &peers.authorities).await,

@@ -1,11 +1,14 @@
 //! Connections to servers and Sentinels, authenticated as the charm's own users.
 
 use anyhow::Context as _;
+use tokio::time::timeout;
 
 use valkey::{
     Credentials, Endpoint, InternalUser, SentinelClient, ServerClient,
     limits::{SENTINEL_PORT, SERVER_PORT},
 };
+
+use super::limits::PEER_OBSERVE_LIMIT;
 
 /// Connects to a server as the charm's user.
 ///
@@ -47,4 +50,21 @@ pub async fn sentinel_client(
 /// When `host` is neither an address nor a DNS name.
 pub fn endpoint(host: &str, port: u16) -> anyhow::Result<Endpoint> {
     Endpoint::new(host, port).with_context(|| format!("cannot use the address {host:?}"))
+}
+
+/// Waits for the answers of another unit, at most [`PEER_OBSERVE_LIMIT`]. A unit that is slow at every question counts
+/// as down.
+pub(crate) async fn within_limit<T>(
+    own: bool,
+    answers: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    if own {
+        return answers.await;
+    }
+    timeout(PEER_OBSERVE_LIMIT, answers)
+        .await
+        .unwrap_or_else(|_| {
+            let seconds = PEER_OBSERVE_LIMIT.as_secs();
+            Err(anyhow::anyhow!("no complete answer within {seconds} s"))
+        })
 }

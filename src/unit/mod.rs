@@ -2,6 +2,10 @@
 
 pub mod connections;
 pub mod context;
+pub mod juju_state;
 pub mod limits;
 pub mod logging;
+pub mod note;
 pub mod schedule;
+pub(crate) mod secrets;
+pub mod watch_file;

@@ -1,112 +1,59 @@
-//! Handles changes that people make on running servers. Users are kept and copied to all units, changed settings are
-//! reported.
+//! The users that people add on running servers.
 //!
-//! Without this, a program would be locked out unexpectedly when its user disappears after a restart or a failover. The
-//! charm therefore copies the users that people add on the primary to the other units, and to the ACL file from which
-//! each server starts. Users that people add on a Sentinel stay on that one, also after a restart. Settings that have an
-//! option are reset. Other settings last until the server restarts, and the status says so.
-
-use std::{collections::BTreeMap, path::Path};
+//! A program would be locked out if its user disappeared with a restart or a failover. The charm therefore copies the
+//! users that people add on the primary to the other units, and to the ACL file from which each server starts. Users that
+//! people add on a Sentinel stay on that one, also after a restart.
 
 use anyhow::Context as _;
 use futures::future::join_all;
-use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use crate::{
-    apply,
-    observe::within_limit,
-    settings,
-    status::Note,
-    unit::{
-        connections::server_client,
-        context::{Context, shown},
-    },
+use crate::unit::{
+    connections::{server_client, within_limit},
+    context::{self, Context, shown},
+    note::Note,
 };
-use planner::{Observation, peer_data::UnitState};
+use planner::Observation;
 use valkey::{
     ServerClient,
-    configuration::{PeerTls, added_users, is_client_user, is_declared, tls_settings, user_in},
+    configuration::{added_users, is_client_user, is_declared, user_in},
     import::access::is_restoring,
 };
 use workload::{Backend as _, Workload};
 
-use super::{sentinel_file, server_file};
-
-/// The settings of a server when the charm saw it for the first time after its start.
-#[derive(Debug, Serialize, Deserialize)]
-struct Started {
-    /// ID of the server process.
-    run_id: String,
-    /// All settings except passwords.
-    settings: BTreeMap<String, String>,
-}
-
-/// Parts of the names of settings that change during normal operation, and not by hand.
-const OPERATIONAL: [&str; 10] = [
-    "auth",
-    "pass",
-    "user",
-    "slave",
-    "master",
-    "replicaof",
-    "replica-priority",
-    "min-replicas",
-    "appendonly",
-    // The older name of `busy-reply-threshold`.
-    "lua-time-limit",
-];
+use super::server_file;
 
 /// Content of the marker file on a unit that was the primary.
 const WAS_PRIMARY: &[u8] = b"yes";
 
-/// Keeps the users that people have added, and finds the settings that they have changed.
+/// Keeps the users that people have added, and restores those of the charm.
 ///
 /// Failures are logged, and do not stop anything.
-pub async fn keep(ctx: &mut Context, seen: &Observation) {
-    let ready = seen
-        .server(&seen.me)
-        .is_some_and(|server| server.loading.is_none());
-    if !ready || seen.mine().data.state != UnitState::Member || seen.mine().dying {
-        return;
+pub async fn reconcile(ctx: &Context, seen: &Observation) -> Vec<Note> {
+    if !seen.is_working_member() {
+        return Vec::new();
     }
-    match keep_users(ctx, seen).await {
-        Ok(notes) => ctx.notes.extend(notes),
-        Err(error) => {
-            warn!(
-                error = format!("{error:#}"),
-                "Cannot update the users of the server"
-            );
-            ctx.notes
-                .push(Note::problem("cannot update the users: see the log").until_solved());
-        }
-    }
+    let notes = keep_users(ctx, seen).await.unwrap_or_else(|error| {
+        warn!(
+            error = format!("{error:#}"),
+            "Cannot update the users of the server"
+        );
+        vec![Note::problem("cannot update the users: see the log").until_solved()]
+    });
     if seen.monitor(&seen.me).is_some()
-        && let Err(error) = sentinel_file::keep_sentinel_users(ctx).await
+        && let Err(error) = crate::users::sentinel_file::keep_sentinel_users(ctx).await
     {
         warn!(
             error = format!("{error:#}"),
             "Cannot update the users of Sentinel"
         );
     }
-    match changed_settings(ctx).await {
-        Ok(changed) if changed.is_empty() => ctx.manual_settings = None,
-        Ok(changed) => {
-            let names = changed.join(", ");
-            ctx.manual_settings = Some(format!(
-                "set by hand until the server's next start: {names}"
-            ));
-        }
-        Err(error) => warn!(
-            error = format!("{error:#}"),
-            "Cannot check for changed settings"
-        ),
-    }
+    notes
 }
 
 /// Restores the charm's own users, and returns a note for each one that the server refuses.
 async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<Vec<Note>> {
-    let server = server_client(&ctx.juju.address, apply::credentials(ctx)?).await?;
+    let server = server_client(&ctx.juju.address, ctx.require_credentials()?).await?;
     let found = server.acl_list().await?;
     if is_restoring(&found) {
         return Ok(Vec::new());
@@ -184,7 +131,7 @@ async fn keep_added_users(
         .host_of(&primary)
         .context("the primary has no address")?;
     let (there, theirs) = within_limit(false, async {
-        let there = server_client(host, apply::credentials(ctx)?).await?;
+        let there = server_client(host, ctx.require_credentials()?).await?;
         let theirs = there.acl_list().await?;
         Ok((there, theirs))
     })
@@ -252,7 +199,7 @@ async fn save(ctx: &Context, workload: &Workload, added: &[&str]) -> anyhow::Res
     let (path, text) = (workload.layout().compared_users(), added.join("\n"));
     if workload.read(&path).await?.as_deref() != Some(text.as_bytes()) {
         workload
-            .write(&path, text.as_bytes(), apply::PRIVATE)
+            .write(&path, text.as_bytes(), context::PRIVATE)
             .await?;
     }
     Ok(())
@@ -288,7 +235,7 @@ async fn copy_to_others(ctx: &Context, seen: &Observation, own: &str, known: &[&
     let copied = members.iter().map(|unit| {
         within_limit(false, async move {
             let host = seen.host_of(unit).context("it has no address")?;
-            let server = server_client(host, apply::credentials(ctx)?).await?;
+            let server = server_client(host, ctx.require_credentials()?).await?;
             for line in here.iter().filter(|line| !known.contains(line)) {
                 server.set_users(line).await?;
             }
@@ -339,56 +286,6 @@ fn merge<'a>(
         new,
         deleted: deleted.into_iter().map(user_in).collect(),
     }
-}
-
-/// Returns the names of settings that were changed since the server started and that no option resets.
-async fn changed_settings(ctx: &Context) -> anyhow::Result<Vec<String>> {
-    let workload = ctx.workload.as_ref().context("there is no storage")?;
-    let server = server_client(&ctx.juju.address, apply::credentials(ctx)?).await?;
-    let run_id = server.info().await?.run_id;
-    let managed = settings::wanted(ctx).await.runtime;
-    let path = Path::new("");
-    let peers = PeerTls {
-        authorities: path.into(),
-        client_file: path.into(),
-        on: true,
-    };
-    let of_tls = tls_settings(path, Some(&peers), None, 0);
-    let is_operational = |name: &str| {
-        of_tls.iter().any(|(it, _)| *it == name)
-            || OPERATIONAL.iter().any(|part| name.contains(part))
-    };
-    let mut now = server.config_get(&["*"]).await?;
-    now.retain(|name, _| !is_operational(name) && !managed.contains_key(name));
-    match started(workload).await {
-        Some(started) if started.run_id == run_id => Ok(differing(&started.settings, &now)),
-        _ => {
-            let started = Started {
-                run_id,
-                settings: now,
-            };
-            let path = workload.layout().server_settings();
-            workload
-                .write(&path, &serde_json::to_vec(&started)?, 0o600)
-                .await?;
-            Ok(Vec::new())
-        }
-    }
-}
-
-async fn started(workload: &Workload) -> Option<Started> {
-    let path = workload.layout().server_settings();
-    let bytes = workload.read(&path).await.ok().flatten()?;
-    serde_json::from_slice(&bytes).ok()
-}
-
-/// Returns the names of settings whose values differ. A setting that only exists on one side has gained or lost an
-/// option.
-fn differing(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) -> Vec<String> {
-    now.iter()
-        .filter(|(name, value)| before.get(*name).is_some_and(|before| before != *value))
-        .map(|(name, _)| name.clone())
-        .collect()
 }
 
 #[cfg(test)]

@@ -10,11 +10,10 @@ use tracing::warn;
 use crate::unit::{
     context::Context,
     limits::{DECLARED_NAME_MAX, DECLARED_PASSWORD_MIN, DECLARED_USERS_MAX},
+    secrets::{SecretProblem, read_named},
 };
 use planner::peer_data::DeclaredUser;
 use valkey::{Password, configuration::declared_user};
-
-use super::internal::{SecretProblem, read_named};
 
 /// Reads the declared users, as the leader. While the secret cannot be used, the users stay as they are.
 pub(super) async fn read(ctx: &mut Context) {

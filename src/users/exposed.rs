@@ -9,7 +9,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use crate::{apply::PRIVATE, unit::context::Context};
+use crate::unit::{
+    context::{Context, PRIVATE},
+    note::Note,
+};
 use planner::{Observation, rotation::Phase};
 use valkey::{Credentials, InternalUser};
 use workload::{Backend as _, Workload};
@@ -88,24 +91,35 @@ pub async fn record(workload: &Workload, host: &str) -> anyhow::Result<()> {
     exposure.write(workload).await
 }
 
-/// Requests new passwords, as the leader, if the current ones may be known outside of the application.
+/// Returns new passwords, to the leader, if the current ones may be known outside of the application.
 ///
 /// Failures are logged, and the next hook tries again.
-pub async fn replace(ctx: &mut Context, seen: &Observation) {
-    if let Err(error) = try_replace(ctx, seen).await {
-        warn!(
-            error = format!("{error:#}"),
-            "Cannot change passwords that may be known to others"
-        );
-    }
+pub async fn replacement(
+    ctx: &Context,
+    seen: &Observation,
+    notes: &mut Vec<Note>,
+) -> Option<Credentials> {
+    find_replacement(ctx, seen, notes)
+        .await
+        .unwrap_or_else(|error| {
+            warn!(
+                error = format!("{error:#}"),
+                "Cannot change passwords that may be known to others"
+            );
+            None
+        })
 }
 
-async fn try_replace(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()> {
+async fn find_replacement(
+    ctx: &Context,
+    seen: &Observation,
+    notes: &mut Vec<Note>,
+) -> anyhow::Result<Option<Credentials>> {
     let (Some(workload), Some(secret)) = (ctx.workload.clone(), ctx.users_secret.clone()) else {
-        return Ok(());
+        return Ok(None);
     };
     let Some(mut exposure) = Exposure::read(&workload).await else {
-        return Ok(());
+        return Ok(None);
     };
     // A unit that has just joined or has a new address was not known to the watcher yet.
     exposure.hosts.retain(|host| seen.unit_at(host).is_none());
@@ -115,11 +129,12 @@ async fn try_replace(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()
     }
     let settled = Phase::of(secret.number) == Phase::Settled;
     if exposure.hosts.is_empty() || settled && exposure.known(&secret.current).is_empty() {
-        return Ok(workload.remove(&workload.layout().exposure()).await?);
+        workload.remove(&workload.layout().exposure()).await?;
+        return Ok(None);
     }
     exposure.write(&workload).await?;
     if !settled || !seen.leader || exposure.is_listed(seen) {
-        return Ok(());
+        return Ok(None);
     }
     let known = exposure.known(&secret.current);
     let (mut wanted, new) = (secret.current, Credentials::generate()?);
@@ -135,17 +150,17 @@ async fn try_replace(ctx: &mut Context, seen: &Observation) -> anyhow::Result<()
         .collect();
     if !chosen.is_empty() {
         let hosts: Vec<&str> = exposure.hosts.iter().map(String::as_str).collect();
-        ctx.rejected_options.push(format!(
+        notes.push(Note::rejected(format!(
             "{} may know the password of {}: change it in the secret of option `system-users`",
             hosts.join(", "),
             chosen.join(", ")
-        ));
+        )));
     }
     if chosen.len() < known.len() {
         info!("Changing the passwords that Sentinels use, because others may know them");
-        ctx.requested_credentials = Some(wanted);
+        return Ok(Some(wanted));
     }
-    Ok(())
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -5,28 +5,22 @@ use anyhow::Context as _;
 use tracing::warn;
 
 use crate::{
-    observe::machine,
-    unit::context::{Context, WatchFile},
+    data::position,
+    unit::{
+        context::Context,
+        secrets::{SecretProblem, read_named, secret_in},
+        watch_file::WatchFile,
+    },
 };
 use juju::{
     SecretId,
-    hook_tools::{SecretContent, SecretRead, SecretRef},
+    hook_tools::{SecretRead, SecretRef},
 };
 use planner::{observation::Users, peer_data::UnitState, rotation::Phase};
 use valkey::{Credentials, InternalUser, Password, UsersSecret};
 use workload::Backend as _;
 
 use super::declared;
-
-/// Why the secret that an option names cannot be used. The user of the charm has to fix it.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot use option `{option}`: {problem}")]
-pub struct SecretProblem {
-    /// Name of the option.
-    pub option: &'static str,
-    /// What is wrong and what to do. Never contains a secret.
-    pub problem: String,
-}
 
 /// Reads the passwords of the internal users, if the leader has created them.
 pub(crate) async fn read(ctx: &mut Context) {
@@ -62,7 +56,7 @@ pub(crate) async fn rely_on_own_files(ctx: &mut Context) {
     ctx.credentials = Some(credentials);
     ctx.juju.users = Users::Ready;
     if ctx.juju.relation.is_none()
-        && let Some(identity) = machine::identity(&workload).await
+        && let Some(identity) = position::identity(&workload).await
         && identity.unit == ctx.juju.me
     {
         // With these, the final position is recorded next to the data, for whoever uses the storage next.
@@ -140,47 +134,6 @@ async fn read_watch_file(ctx: &Context) -> Option<Credentials> {
 /// Returns option `system-users`, if it is set.
 pub(crate) fn system_users(ctx: &Context) -> Option<&str> {
     secret_in(ctx, "system-users")
-}
-
-fn secret_in<'a>(ctx: &'a Context, option: &str) -> Option<&'a str> {
-    let value = ctx.juju.config.get(option);
-    let uri = value.and_then(serde_json::Value::as_str);
-    uri.filter(|uri| !uri.is_empty())
-}
-
-/// Reads the secret that an option names; `None` if the option is not set.
-///
-/// # Errors
-///
-/// [`SecretProblem`] when the secret does not exist or was not granted.
-pub(crate) async fn read_named(
-    ctx: &Context,
-    option: &'static str,
-) -> anyhow::Result<Option<SecretContent>> {
-    let Some(uri) = secret_in(ctx, option) else {
-        return Ok(None);
-    };
-    let problem = |problem: String| anyhow::Error::new(SecretProblem { option, problem });
-    let id: SecretId = uri
-        .parse()
-        .map_err(|_| problem("it is not the URI of a secret".to_owned()))?;
-    let content = ctx
-        .tools
-        .secret_get(SecretRef::Id(&id), SecretRead::Refresh)
-        .await;
-    match content {
-        Ok(content) => Ok(Some(content)),
-        Err(error) if error.permission_denied() => Err(problem(format!(
-            "the secret was not granted: run `juju grant-secret {uri} {}`",
-            ctx.juju.application
-        ))),
-        Err(error) if error.not_found() => Err(problem(
-            "there is no such secret: run `juju add-secret` and set the option to its URI"
-                .to_owned(),
-        )),
-        Err(error) => Err(anyhow::Error::new(error)
-            .context(format!("cannot read the secret of option `{option}`"))),
-    }
 }
 
 /// Checks, as the leader, whether option `system-users` requests other passwords than those in use.

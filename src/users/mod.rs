@@ -3,6 +3,7 @@
 pub mod added;
 pub(crate) mod declared;
 pub mod exposed;
+pub(crate) mod grant;
 pub(crate) mod internal;
 pub mod rotation;
 pub mod sentinel_file;

@@ -6,11 +6,11 @@ use anyhow::Context as _;
 use tracing::{info, warn};
 
 use crate::{
-    apply::workload,
-    daemons::backups,
+    data::backup_files,
     unit::{
         connections::{sentinel_client, server_client},
         context::Context,
+        note::{Note, Recheck},
     },
 };
 use juju::{
@@ -49,7 +49,7 @@ pub async fn apply_users(ctx: &mut Context) {
         return;
     }
     // The users would get their access back. The watcher wakes the charm when the restore has ended.
-    if backups::is_closed(ctx.workload.as_ref()).await {
+    if backup_files::is_closed(ctx.workload.as_ref()).await {
         return;
     }
     match apply(ctx, &secret).await {
@@ -88,7 +88,7 @@ async fn restore_login(ctx: &Context, credentials: &Credentials) -> anyhow::Resu
 }
 
 async fn apply(ctx: &Context, secret: &UsersSecret) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
+    let workload = ctx.require_workload()?;
     let (current, other) = (&secret.current, secret.other.as_ref());
     // A stopped process reads the files when it starts, and the charm writes them again before that.
     if workload.status(Service::Server).await?.is_running() {
@@ -156,25 +156,32 @@ async fn sentinel(
     }
 }
 
-/// Starts the next phase of a password rotation, as the leader, once all units have completed the last one.
+/// Starts the next phase of a password rotation, as the leader, once all units have completed the last one. `wanted`
+/// are the passwords for a new rotation.
 ///
 /// # Errors
 ///
 /// When the secret cannot be written.
-pub async fn advance_users(ctx: &mut Context) -> anyhow::Result<()> {
-    ctx.credentials_rotating = ctx
+pub async fn advance(ctx: &mut Context, wanted: Option<Credentials>) -> anyhow::Result<Vec<Note>> {
+    let goes_on = |secret: &UsersSecret| {
+        Note::unshown(
+            format!("change {} of the passwords", secret.number),
+            Recheck::AtOnce,
+        )
+    };
+    let unapplied = ctx
         .users_secret
-        .as_ref()
-        .is_some_and(|secret| secret.number != ctx.juju.credentials_generation);
+        .iter()
+        .filter(|it| it.number != ctx.juju.credentials_generation);
+    let mut notes: Vec<Note> = unapplied.map(goes_on).collect();
     let (Some(secret), Some(id), true) = (
         ctx.users_secret.clone(),
         ctx.juju.app_wanted.users_secret.clone(),
         ctx.juju.leads_still(),
     ) else {
-        return Ok(());
+        return Ok(notes);
     };
     let number = secret.number;
-    let wanted = ctx.requested_credentials.clone();
     let next = rotation::next(
         Phase::of(number),
         number,
@@ -182,15 +189,19 @@ pub async fn advance_users(ctx: &mut Context) -> anyhow::Result<()> {
         &applied_generations(ctx),
     );
     let phase = match next {
-        Next::Nothing => return Ok(()),
+        Next::Nothing => return Ok(notes),
         // A unit that has completed the phase publishes this in its databag, which wakes this unit.
         Next::WaitFor(units) => {
             let names: Vec<&str> = units.iter().map(UnitName::as_str).collect();
-            ctx.credentials_pending = Some(names.join(", "));
-            return Ok(());
+            notes.push(Note::progress(format!(
+                "changing the passwords: waiting for {}",
+                names.join(", ")
+            )));
+            return Ok(notes);
         }
         Next::Begin(phase) => phase,
     };
+    let next_hook = goes_on(&secret);
     let number = number.saturating_add(1);
     let next = match (phase, secret.other, wanted) {
         (Phase::Accept, _, wanted) => UsersSecret {
@@ -227,8 +238,7 @@ pub async fn advance_users(ctx: &mut Context) -> anyhow::Result<()> {
     );
     ctx.juju.app_credentials_generation = number;
     ctx.juju.app_wanted.system_users = internal::system_users(ctx).map(str::to_owned);
-    ctx.credentials_rotating = true;
-    Ok(())
+    Ok(vec![next_hook])
 }
 
 /// Returns the credentials generation that each unit has applied whose processes may run.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 
-use crate::{
-    apply::{PRIVATE, credentials, processes::accepted, workload},
-    unit::{connections::sentinel_client, context::Context},
+use crate::unit::{
+    connections::sentinel_client,
+    context::{Context, PRIVATE},
 };
 use valkey::{
     Credentials,
@@ -54,14 +54,14 @@ pub fn kept_sentinel_users(
 ///
 /// When Sentinel does not answer, or the file cannot be read or written.
 pub async fn keep_sentinel_users(ctx: &Context) -> anyhow::Result<()> {
-    let workload = workload(ctx)?;
-    let credentials = credentials(ctx)?;
+    let workload = ctx.require_workload()?;
+    let credentials = ctx.require_credentials()?;
     let sentinel = sentinel_client(&ctx.juju.address, credentials).await?;
     let listed = sentinel
         .acl_list()
         .await
         .context("cannot list the users of Sentinel")?;
-    let kept = kept_sentinel_users(ctx, credentials, accepted(ctx));
+    let kept = kept_sentinel_users(ctx, credentials, ctx.accepted_credentials());
     let text = with_added_users(&kept, &added_users(&listed));
     let file = read_sentinel_users(&workload).await?;
     let login = |line| (user_in(line), hashes_in(line));

@@ -3,12 +3,9 @@
 //! One line that the server refuses keeps it from starting. So a user that depends on what people or applications have
 //! written gets into the file only after a running server has accepted it.
 
-use crate::{
-    apply::{PRIVATE, credentials, processes::accepted, workload},
-    unit::{
-        connections::server_client,
-        context::{CLIENTS, Context},
-    },
+use crate::unit::{
+    connections::server_client,
+    context::{CLIENTS, Context, PRIVATE},
 };
 use juju::Event;
 use planner::peer_data::DeclaredUser;
@@ -91,7 +88,7 @@ pub(crate) async fn set_users_aside(workload: &Workload) -> anyhow::Result<()> {
 ///
 /// When the server does not answer, or a file cannot be read or written.
 pub async fn complete_users(context: &Context, server: &ServerClient) -> anyhow::Result<()> {
-    let workload = workload(context)?;
+    let workload = context.require_workload()?;
     let aside = workload.read(&workload.layout().refused_users()).await?;
     let aside = aside.map(|it| String::from_utf8_lossy(&it).into_owned());
     let file = read_server_users(context).await?;
@@ -127,8 +124,8 @@ pub async fn complete_users(context: &Context, server: &ServerClient) -> anyhow:
 pub fn kept_users(context: &Context) -> anyhow::Result<String> {
     Ok(kept_users_with(
         context,
-        credentials(context)?,
-        accepted(context),
+        context.require_credentials()?,
+        context.accepted_credentials(),
     ))
 }
 
@@ -234,7 +231,7 @@ async fn has_lost_relation(context: &Context, user: &str) -> bool {
 ///
 /// When the file cannot be read.
 pub async fn read_server_users(context: &Context) -> anyhow::Result<String> {
-    let workload = workload(context)?;
+    let workload = context.require_workload()?;
     let file = workload.read(&workload.layout().server_users()).await?;
     Ok(String::from_utf8_lossy(&file.unwrap_or_default()).into_owned())
 }
@@ -251,7 +248,7 @@ pub async fn write_server_users(context: &Context, added: &[&str]) -> anyhow::Re
         .filter(|line| !is_proven(line, &file))
         .collect();
     if !unproven.is_empty() {
-        let server = server_client(&context.juju.address, credentials(context)?).await?;
+        let server = server_client(&context.juju.address, context.require_credentials()?).await?;
         // A server that replays its append-only file gets no other `default` until it has finished.
         let replays = server.info().await?.loading.is_some();
         let refused = offer_users(&server, unproven.clone()).await?;
@@ -263,7 +260,7 @@ pub async fn write_server_users(context: &Context, added: &[&str]) -> anyhow::Re
     if file == text {
         return Ok(());
     }
-    let workload = workload(context)?;
+    let workload = context.require_workload()?;
     let path = workload.layout().server_users();
     Ok(workload.write(&path, text.as_bytes(), PRIVATE).await?)
 }

@@ -40,6 +40,7 @@ mod peer_values;
 pub mod placement;
 mod reason;
 pub mod refresh;
+pub mod roles;
 pub mod rollout;
 pub mod rotation;
 pub mod shutdown;
@@ -51,6 +52,7 @@ pub mod stopping;
 mod succession;
 mod takeover;
 mod target;
+pub mod tls;
 
 #[cfg(test)]
 mod failover_tests;

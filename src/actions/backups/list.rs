@@ -8,7 +8,7 @@ use crate::{
         answer::Answer,
         table::{self, Table},
     },
-    daemons::backups::Job,
+    data::backup_files::Job,
     unit::limits::{BACKUP_LIST_MAX, BACKUP_TEXT_MAX, BACKUP_WINDOWS_MAX},
 };
 use backup::{Backup, Catalog, Occasion};

@@ -1,8 +1,9 @@
 //! Table tests, one line per case.
 
-use super::super::probe::Probe;
-use super::*;
+use crate::actions::probe::Probe;
 use planner::{fixture::seen, observation::Seen};
+
+use super::*;
 
 fn show(verification: &Verification) -> String {
     let texts: Vec<&str> = verification
@@ -216,4 +217,28 @@ fn known_vulnerabilities_of_all_units_are_reported() {
     let answer = answer(&healthy.with_services(services)).unwrap();
     let begin = format!("OK, with notes\n\nNotes:\n- NOTE: {expected}");
     assert!(answer.text.starts_with(&begin), "{}", answer.text);
+}
+
+#[test]
+fn verify_reports_wrong_labels_and_advice() {
+    let healthy = || assess(&planner::fixture::seen("me=0 0:P 1:R 2:R"), &Probes::new());
+    let texts = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect();
+    for (wrong, advice, expected) in [
+        (&[][..], &[][..], Verdict::Ok),
+        (&[], &["Services need trust"], Verdict::Ok),
+        (&["label"], &["Services need trust"], Verdict::Degraded),
+    ] {
+        let found = pods::services::Findings {
+            wrong: texts(wrong),
+            advice: texts(advice),
+        };
+        let verification = healthy().with_services(found);
+        assert_eq!(verification.verdict, expected, "{wrong:?} {advice:?}");
+        let texts_found: Vec<&str> = verification
+            .findings
+            .iter()
+            .map(|finding| finding.text.as_str())
+            .collect();
+        assert_eq!(texts_found, [wrong, advice].concat(), "the worst first");
+    }
 }

@@ -10,13 +10,16 @@ use jiff::Timestamp;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, BACKUP_RETRY_MAX, BACKUP_SURVEY_PERIOD};
+use crate::{
+    data::backup_files::{Closure, File as _},
+    unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, BACKUP_RETRY_MAX, BACKUP_SURVEY_PERIOD},
+};
 use backup::{Backup, Catalog, Occasion, StoreError, limits::UPLOAD_ABANDONED};
 use valkey::import::DataClient;
 use workload::{Scratch, machine::now};
 
 use super::{
-    Closure, File as _, create, drill,
+    create, drill,
     service::{Setup, Worker, text_of},
 };
 

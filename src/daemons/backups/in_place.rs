@@ -9,8 +9,9 @@ use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::unit::limits::{
-    BACKUP_PAUSE_MIN, BACKUP_POLL, RESTORE_CLOSE_LIMIT, RESTORE_UNDO_RETRY_MAX,
+use crate::{
+    data::backup_files::{Closure, File as _},
+    unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, RESTORE_CLOSE_LIMIT, RESTORE_UNDO_RETRY_MAX},
 };
 use backup::{Backup, Catalog, Store, parse_id};
 use valkey::{
@@ -20,7 +21,6 @@ use valkey::{
 };
 
 use super::{
-    Closure, File as _,
     restore::{self, Download},
     room::Room,
     service::{Worker, text_of},

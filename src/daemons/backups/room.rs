@@ -1,5 +1,6 @@
 //! Finds out how a snapshot could replace the primary's data. Restores act on that, and drills report it.
 
+use crate::data::backup_files::{Closure, File as _};
 use backup::Facts;
 use planner::{
     bytes,
@@ -10,7 +11,7 @@ use valkey::{
     rdb::Summary,
 };
 
-use super::{Closure, File as _, service::Worker};
+use super::service::Worker;
 
 /// How a snapshot can be restored at present.
 pub(super) struct Room {

@@ -12,22 +12,20 @@ use tracing::{info, warn};
 
 use crate::{
     daemons::{supervise, units, wake::Waker},
+    data::backup_files::{File as _, Job, Request, Settings, State, Task},
     unit::{
         connections::{sentinel_client, server_client},
-        context::WatchFile,
         limits::{
             BACKUP_NICENESS, BACKUP_POLL, BACKUP_REQUEST_LIMIT, BACKUP_TEXT_MAX, BACKUP_TIDY_LIMIT,
         },
+        watch_file::WatchFile,
     },
 };
 use backup::{Catalog, Occasion, Store, StoreError};
 use valkey::{Credentials, Role, ServerClient, ServerInfo};
 use workload::{Layout, Service, Workload, machine::now};
 
-use super::{
-    File as _, Job, Request, Settings, State, Task, chores, create, drill, in_place, restore,
-    shipping,
-};
+use super::{chores, create, drill, in_place, restore, shipping};
 
 /// What all parts of the service share. They run on one thread.
 pub(super) struct Worker {

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::daemons::backups::State;
+use crate::data::backup_files::State;
 
 use super::page::Page;
 

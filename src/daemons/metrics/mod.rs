@@ -26,7 +26,7 @@ pub struct Sample {
     /// Free space of the storage.
     pub free_bytes: Option<u64>,
     /// What the backup service knows, if there is a store.
-    pub backups: Option<daemons::backups::State>,
+    pub backups: Option<crate::data::backup_files::State>,
     /// Time of the scrape.
     pub now: Timestamp,
 }

@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::unit::limits::OFFLINE_OBSERVATIONS;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -19,10 +20,7 @@ use tracing::warn;
 
 use crate::{
     observe,
-    unit::{
-        context::{Context, JujuState},
-        limits::OFFLINE_OBSERVATIONS,
-    },
+    unit::{context::Context, juju_state::JujuState},
 };
 use juju::{Environment, HookTools};
 use planner::{

@@ -3,16 +3,16 @@
 //!
 //! [`planner::fence`]: planner::fence
 
-use tokio::{sync::Notify, time::sleep};
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use crate::{
     daemons::wake::Waker,
-    observe::sentinels::{self, Report},
+    observe::sentinels::{self, opinions},
 };
 use planner::{
-    fence::{Guard, Next, Opinion, Sample},
-    limits::{FENCE_CONFIRMED_FOR, FENCE_ENGAGED},
+    fence::{Guard, Next, Sample},
+    limits::FENCE_ENGAGED,
     numbers::min_replicas_to_write,
 };
 use valkey::{Credentials, Role};
@@ -109,58 +109,4 @@ fn sample(answer: &Answer) -> Sample {
 async fn normal_setting(workload: &Workload) -> u64 {
     let others = sentinels::known(workload).await.unwrap_or_default().len();
     u64::try_from(min_replicas_to_write(others + 1)).unwrap_or(0)
-}
-
-/// Asks all Sentinels for their opinion on the local server.
-async fn opinions(workload: &Workload, address: &str, credentials: &Credentials) -> Vec<Opinion> {
-    let reports = sentinels::ask_all(workload, address, credentials, async |client| {
-        Report::with_votes(client).await.ok()
-    });
-    let opinion = |answer: Option<(Report, u64)>| {
-        answer.map_or(Opinion::Silent, |(report, voted_epoch)| {
-            opinion_of(&report, voted_epoch, address)
-        })
-    };
-    reports
-        .await
-        .unwrap_or_default()
-        .into_iter()
-        .map(opinion)
-        .collect()
-}
-
-fn opinion_of(report: &Report, voted_epoch: u64, address: &str) -> Opinion {
-    let view = &report.view;
-    let opinion = Opinion::of(
-        view.address.host() == address,
-        view.flags.is_down(),
-        view.flags.failover_in_progress(),
-    );
-    if opinion == Opinion::Confirms && (voted_epoch > view.config_epoch || !report.hears(address)) {
-        return Opinion::Hesitates;
-    }
-    opinion
-}
-
-/// Waits for the end of another watcher's election, if one may be running. For hooks that lift the write fence: their
-/// observation shows only Sentinel's own failovers.
-///
-/// # Errors
-///
-/// When the local server is being replaced.
-pub(crate) async fn outwait_election(
-    workload: &Workload,
-    address: &str,
-    credentials: &Credentials,
-) -> anyhow::Result<()> {
-    let mut said = opinions(workload, address, credentials).await;
-    if said.contains(&Opinion::Hesitates) {
-        sleep(FENCE_CONFIRMED_FOR).await;
-        said = opinions(workload, address, credentials).await;
-    }
-    anyhow::ensure!(
-        !said.contains(&Opinion::Denies),
-        "a Sentinel reports another primary"
-    );
-    Ok(())
 }

@@ -14,8 +14,8 @@ use tokio::{
 };
 
 use crate::unit::{
-    context::WatchFile,
     limits::{HEALTH_AGE_MAX, HEALTH_FRESH, HEALTH_LAG_MAX, HEALTH_WAIT},
+    watch_file::WatchFile,
 };
 use valkey::{Role, ServerInfo, Version};
 use workload::machine::running_time;

@@ -97,7 +97,12 @@ impl Heartbeat {
     }
 
     /// Sends heartbeats and checks the contact whenever that is required, for as long as this future is polled.
-    pub(super) async fn keep(&self, workload: &Workload, address: &str, credentials: &Credentials) {
+    pub(super) async fn exchange(
+        &self,
+        workload: &Workload,
+        address: &str,
+        credentials: &Credentials,
+    ) {
         let mut required = self.needed.subscribe();
         loop {
             let needed = *required.borrow_and_update();

@@ -13,15 +13,13 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    daemons::{
-        backups::{File as _, State},
-        metrics::{self, Facts, Sample},
-    },
+    daemons::metrics::{self, Facts, Sample},
+    data::backup_files::{File as _, State},
     observe,
     unit::{
         connections::{sentinel_client, server_client},
-        context::WatchFile,
         limits::{METRICS_PAUSE, METRICS_WAIT},
+        watch_file::WatchFile,
     },
 };
 use valkey::{Credentials, SentinelClient, ServerClient};

@@ -55,10 +55,9 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use crate::{
-    daemons,
     data::{position, stale_primary::Keeper},
-    observe,
-    unit::{connections::endpoint, context::WatchFile, limits::WATCH_PERIOD},
+    observe::sentinels,
+    unit::{connections::endpoint, limits::WATCH_PERIOD, watch_file::WatchFile},
 };
 use valkey::{
     Credentials, InternalUser,
@@ -68,9 +67,10 @@ use valkey::{
 use workload::{self, Layout, Service, Workload};
 
 use self::local_server::{LocalServer, News};
-use super::wake::{Pending, Schedule, Waker};
-
-pub(crate) use crate::daemons::watcher::fence::outwait_election;
+use super::{
+    supervise, units,
+    wake::{self, Pending, Schedule, Waker},
+};
 
 /// Runs the watcher with the configuration in `file` until SIGTERM.
 ///
@@ -78,7 +78,7 @@ pub(crate) use crate::daemons::watcher::fence::outwait_election;
 ///
 /// When the watcher cannot be started at all.
 pub async fn run(file: &Path) -> anyhow::Result<()> {
-    daemons::supervise::run(Service::Watch, file, Box::pin(watch(file))).await
+    supervise::run(Service::Watch, file, Box::pin(watch(file))).await
 }
 
 /// Runs the watcher until it is stopped.
@@ -97,8 +97,8 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         tokio::select! {
             biased;
             () = waker.serve() => {}
-            () = daemons::wake::on_schedule(&workload, &waker) => {}
-            () = daemons::supervise::orphaned() => warn!("The parent process is gone"),
+            () = wake::on_schedule(&workload, &waker) => {}
+            () = supervise::orphaned() => warn!("The parent process is gone"),
         }
         return Ok(());
     }
@@ -110,15 +110,15 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
     let outage = promotion::Outage::default();
     let heartbeat = heartbeat::Heartbeat::new(file.detection.unwrap_or(DETECTION_DEFAULT));
     let server = LocalServer::new(&workload, &file.address, &credentials);
-    daemons::units::trust(&workload, &file.address).await;
+    units::trust(&workload, &file.address).await;
     info!(unit = file.unit, "Watching");
     tokio::select! {
         biased;
         () = waker.serve() => {}
         () = Box::pin(announcements(&workload, &file.address, &credentials, &waker, &outage, [&switched, &replaced, &changed])) => {}
-        () = Box::pin(services::keep(&file, &credentials, &workload, [&switched, &changed], server.news())) => {}
-        () = Box::pin(rollout::keep(&file, &credentials, &workload, &waker)) => {}
-        () = Box::pin(readiness::keep(&workload, &file.address, &credentials, server.news())) => {}
+        () = Box::pin(services::guard(&file, &credentials, &workload, [&switched, &changed], server.news())) => {}
+        () = Box::pin(rollout::guard(&file, &credentials, &workload, &waker)) => {}
+        () = Box::pin(readiness::guard(&workload, &file.address, &credentials, server.news())) => {}
         () = Box::pin(pod_end::guard(&workload)) => {}
         () = Box::pin(exits::watch(&workload, Service::Server, &file.address, &waker)) => {}
         () = Box::pin(exits::watch(&workload, Service::Sentinel, &file.address, &waker)) => {}
@@ -129,7 +129,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = frozen::guard(&workload, &file.address, &credentials, server.news(), &waker) => {}
         () = promotable::guard(&workload, server.news()) => {}
         () = health::report(&file, &server) => {}
-        () = Box::pin(heartbeat.keep(&workload, &file.address, &credentials)) => {}
+        () = Box::pin(heartbeat.exchange(&workload, &file.address, &credentials)) => {}
         () = Box::pin(heartbeat.record(&workload, &waker)) => {}
         () = fence::guard(&workload, &file.address, &credentials, &server, &heartbeat, &waker, &replaced) => {}
         () = Box::pin(fast_failover::guard(&credentials, &server, &heartbeat)) => {}
@@ -140,7 +140,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
         () = metrics::serve(&file, &workload, &credentials) => {}
         () = Box::pin(promotion::measure(&workload, &file.address, &credentials, server.news(), &outage)) => {}
-        () = daemons::supervise::orphaned() => warn!("The parent process is gone"),
+        () = supervise::orphaned() => warn!("The parent process is gone"),
     }
     Ok(())
 }
@@ -173,10 +173,10 @@ async fn announcements(
                 while let Some(event) = events.next().await {
                     outage.note(&event, address);
                     if let SentinelEvent::SwitchPrimary { to, .. } = &event {
-                        daemons::units::stop_misled_sentinel(workload, address, to.host()).await;
+                        units::stop_misled_sentinel(workload, address, to.host()).await;
                     }
                     if let Some(host) = introduced(&event)
-                        && daemons::units::note_unknown_peer(workload, address, host).await
+                        && units::note_unknown_peer(workload, address, host).await
                     {
                         waker.wake("Sentinel has learned of a host that is not a unit");
                     }
@@ -239,7 +239,7 @@ async fn is_replacement(workload: &Workload, event: &SentinelEvent, address: &st
         SentinelEvent::Failover(phase) => phase == "try-failover",
         // The charm also requests votes for a planned switchover, but not as a Sentinel. The switchover pauses writes
         // itself.
-        SentinelEvent::Vote(candidate) => observe::sentinels::is_known(workload, candidate).await,
+        SentinelEvent::Vote(candidate) => sentinels::is_known(workload, candidate).await,
         SentinelEvent::Instance { .. }
         | SentinelEvent::FailoverAborted(_)
         | SentinelEvent::Tilt(_)
@@ -263,10 +263,10 @@ async fn check_every_second(
     let mut before = None;
     loop {
         clock.tick().await;
-        daemons::units::trust(workload, address).await;
+        units::trust(workload, address).await;
         let pending = schedule.check(workload).await;
         if pending == Pending::Due {
-            waker.wake(daemons::wake::DUE);
+            waker.wake(wake::DUE);
         }
         let answer = news.next_answer().await;
         let stage = answer.as_ref().map(|answer| answer.info.stage());

@@ -16,7 +16,7 @@ use workload::Workload;
 use super::local_server::News;
 
 /// Does nothing outside of a pod.
-pub(super) async fn keep(
+pub(super) async fn guard(
     workload: &Workload,
     address: &str,
     credentials: &Credentials,

@@ -7,10 +7,8 @@ use tokio::time::sleep;
 use tracing::{debug, info};
 
 use crate::{
-    daemons::{
-        backups::{Closure, File as _, Settings},
-        wake::Waker,
-    },
+    daemons::wake::Waker,
+    data::backup_files::{Closure, File as _, Settings},
     unit::limits::WATCH_PERIOD,
 };
 use valkey::{

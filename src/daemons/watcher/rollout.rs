@@ -12,8 +12,8 @@ use crate::{
     daemons::wake::Waker,
     pods::{disruption_budget, rolling_update::Pods, standing},
     unit::{
-        context::WatchFile,
         limits::{POLL_MAX, ROLLOUT_PERIOD, ROLLOUT_SWITCHOVER_PATIENCE, SERVICES_PERIOD},
+        watch_file::WatchFile,
     },
 };
 use kubernetes::{ApiError, Session, application_of_unit};
@@ -24,7 +24,7 @@ use workload::Workload;
 use super::pod_end;
 
 /// Does nothing if there is no API server.
-pub(super) async fn keep(
+pub(super) async fn guard(
     file: &WatchFile,
     credentials: &Credentials,
     workload: &Workload,
@@ -111,7 +111,7 @@ impl Guard<'_> {
                 other => other?,
             }
         }
-        disruption_budget::keep(&mut session, &set).await?;
+        disruption_budget::update(&mut session, &set).await?;
 
         // Nothing announces that a unit could take over.
         let is_quiet = matches!(verdict, Verdict::Idle | Verdict::Hold(_, Hold::Paused(_)));

@@ -10,11 +10,14 @@ use tokio::{sync::Notify, time::sleep};
 use tracing::warn;
 
 use crate::{
-    pods::standing::server_info,
-    unit::{connections::sentinel_client, context::WatchFile, limits::SERVICES_PERIOD},
+    pods::{services::label, standing::server_info},
+    unit::{connections::sentinel_client, limits::SERVICES_PERIOD, watch_file::WatchFile},
 };
 use kubernetes::{self, Access, PodRole, Wanted, application_of_unit, pod_of_host, pod_of_unit};
-use planner::limits::TARGET_SILENCE_MAX_S;
+use planner::{
+    limits::TARGET_SILENCE_MAX_S,
+    roles::{Clients, State, clients},
+};
 use valkey::{Credentials, Role as ServerRole, ServerInfo, server_info::Stage};
 use workload::{Backend as _, Service, Workload};
 
@@ -25,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Keeps labels and Services up to date: at once when `switched` announces a new primary, when a member has `changed`,
 /// or when the local server has. Does nothing if there is no API server.
-pub(super) async fn keep(
+pub(super) async fn guard(
     file: &WatchFile,
     credentials: &Credentials,
     workload: &Workload,
@@ -169,31 +172,20 @@ fn wanted(
     info: Option<&ServerInfo>,
     stopped: bool,
 ) -> Wanted {
-    let mut roles = BTreeMap::new();
-    let mut services = false;
-    match info {
-        Some(info) if info.role == ServerRole::Primary && info.loading.is_none() => {
-            if primary.as_ref() == Some(&me) {
-                roles.insert(me.clone(), Some(PodRole::Primary));
-                services = true;
-            } else if primary.is_some() {
-                roles.insert(me.clone(), None);
-            }
-        }
-        Some(info) => {
-            let syncing = info.link.as_ref().is_some_and(|link| link.sync.is_some());
-            let readable = info.loading.is_none() && !syncing;
-            // Sentinel may name this server although it is still loading or not promoted yet.
-            roles.insert(me.clone(), readable.then_some(PodRole::Replica));
-        }
-        None if stopped => {
-            roles.insert(me.clone(), None);
-        }
-        None => {}
-    }
+    let syncing = |info: &ServerInfo| info.link.as_ref().is_some_and(|link| link.sync.is_some());
+    let state = match info {
+        Some(info) if info.loading.is_some() || syncing(info) => State::Unusable,
+        Some(info) if info.role == ServerRole::Primary => State::Primary,
+        Some(_) => State::Replica,
+        None if stopped => State::Unusable,
+        None => State::Unknown,
+    };
+    let own = clients(state, primary.as_ref().map(|primary| *primary == me));
+    let mut roles = BTreeMap::from_iter(own.map(|own| (me.clone(), label(own))));
     if let Some(primary) = primary.filter(|primary| *primary != me) {
         roles.insert(primary, Some(PodRole::Primary));
     }
+    let services = own == Some(Clients::Writers);
     Wanted {
         application: application.to_owned(),
         me,

@@ -8,6 +8,15 @@ use crate::{
 };
 
 impl Observation {
+    /// Returns whether this unit is a member that stays, and whose server answers and has loaded its data.
+    #[must_use]
+    pub fn is_working_member(&self) -> bool {
+        let ready = self
+            .server(&self.me)
+            .is_some_and(|server| server.loading.is_none());
+        ready && self.mine().data.state == UnitState::Member && !self.mine().dying
+    }
+
     /// Returns the members.
     ///
     /// A crashed unit is still a member. A unit that is being removed and whose processes are gone is not, even if its
