@@ -15,7 +15,7 @@ use crate::{
 };
 use juju::{Environment, Event, HookTools, SecretContext, ToolError, hook_tools::SecretRef};
 use planner::Intent;
-use workload::{Backend as _, Workload, systemd::Said};
+use workload::{Backend as _, Workload, systemd::LogEntry};
 
 /// Handles what Juju dispatched the charm for.
 ///
@@ -91,7 +91,7 @@ async fn react(env: Environment, tools: HookTools, event: &Event) -> anyhow::Res
         return remove_revision(&tools, secret).await;
     }
     let mut ctx = begin::run(env, tools).await?;
-    note_related_endpoints(&ctx).await;
+    record_related_endpoints(&ctx).await;
     forward_service_logs(&ctx, event).await;
     match event {
         Event::StorageDetaching(storage) if storage.name == STORAGE => {
@@ -116,7 +116,7 @@ async fn react(env: Environment, tools: HookTools, event: &Event) -> anyhow::Res
 }
 
 /// Records which endpoints have relations, so that later runs need not ask for all of them.
-async fn note_related_endpoints(ctx: &Context) {
+async fn record_related_endpoints(ctx: &Context) {
     let Some(workload) = &ctx.workload else {
         return;
     };
@@ -203,7 +203,7 @@ async fn forward_service_logs(ctx: &Context, event: &Event) {
     };
     match said {
         Ok(said) => {
-            for Said { at, warning, text } in said {
+            for LogEntry { at, warning, text } in said {
                 if warning {
                     warn!(at, "watcher: {text}");
                 } else {

@@ -23,12 +23,14 @@ pub mod context {
 
 pub mod apply {
     pub use crate::apply::{
-        keep_watching_if_active as watch_who_still_serves, update_sentinel_settings as take_up,
+        ensure_watcher_if_active as watch_who_still_serves, record_units as note_units,
+        update_sentinel_settings as take_up,
     };
     pub use crate::tls::members::set_failover_timeout as set_patience;
     pub use crate::users::{
         sentinel_file::{
-            keep_sentinel_users, kept_sentinel_users, read_sentinel_users, write_sentinel_users,
+            kept_sentinel_users, read_sentinel_users,
+            reconcile_sentinel_users as keep_sentinel_users, write_sentinel_users,
         },
         server_file::{
             ended_client_users, ended_users, kept_users, kept_users_with, read_server_users,

@@ -72,6 +72,8 @@ enum Command {
 fn main() -> ExitCode {
     // Child processes inherit it: Sentinel creates its file again for each change, and the file contains passwords.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    // A password that was not given its unit's network must go nowhere.
+    valkey::trusted::trust_only([]);
     // Dispatched hooks have no arguments; parsing them is left out of every hook's way.
     let dispatched = std::env::args_os().len() <= 1;
     let command = if dispatched {

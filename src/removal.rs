@@ -44,7 +44,7 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
             }
         }
         Err(_) => {
-            if let Err(error) = apply::keep_watching_if_active(ctx).await {
+            if let Err(error) = apply::ensure_watcher_if_active(ctx).await {
                 warn!(error = format!("{error:#}"), "Cannot start the watcher");
             }
         }

@@ -23,7 +23,7 @@ pub use planner::data_source::{Order, decide};
 /// The result of the action.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Outcome<'a> {
+struct Confirmed<'a> {
     /// Unit whose data the application uses.
     unit: &'a UnitName,
     /// `promoted`, `decided` or `refused`.
@@ -70,7 +70,7 @@ pub async fn run(ctx: &mut Context, unit: &UnitName, empty: bool) -> anyhow::Res
     if *unit == seen.me {
         schedule_hook(ctx, &seen).await?;
     }
-    let document = Outcome {
+    let document = Confirmed {
         unit,
         result,
         text: text.clone(),
@@ -117,7 +117,7 @@ fn next_steps(seen: &Observation, unit: &UnitName) -> String {
 
 fn refusal(unit: &UnitName, why: String) -> anyhow::Result<Answer> {
     let failure = format!("cannot use the data of {unit}: {why}");
-    let document = Outcome {
+    let document = Confirmed {
         unit,
         result: "refused",
         text: why,

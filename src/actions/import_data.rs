@@ -26,7 +26,7 @@ use valkey::{
     import::{DataClient, DataFacts, Import, InPlace, WRITES_SAMPLE, took_writes},
     limits::{IMPORT_CALL_LIMIT, SERVER_PORT},
 };
-use workload::{Backend as _, Keep, Workload, limits::FREE_SPACE_MARGIN_BYTES};
+use workload::{Keep, Workload, limits::FREE_SPACE_MARGIN_BYTES};
 
 use super::answer::Answer;
 
@@ -35,7 +35,7 @@ const LABEL: &str = "before-import";
 
 /// The parameters of the action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Request {
+struct ImportRequest {
     from: Endpoint,
     secret: Option<String>,
     replace: bool,
@@ -45,7 +45,7 @@ struct Request {
 /// The result of the action.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Outcome {
+struct Imported {
     /// The other server.
     from: String,
     /// Number of keys that were copied.
@@ -60,7 +60,7 @@ struct Outcome {
     functions: Option<String>,
 }
 
-impl Request {
+impl ImportRequest {
     fn read(parameters: &Map<String, Value>) -> Result<Self, String> {
         let text = |name: &str| {
             let value = parameters.get(name).and_then(Value::as_str).map(str::trim);
@@ -94,7 +94,7 @@ impl Request {
 /// When the import is not possible, with what to do. The application's data is unchanged then.
 pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::Result<Answer> {
     let begun = Instant::now();
-    let request = Request::read(parameters).map_err(anyhow::Error::msg)?;
+    let request = ImportRequest::read(parameters).map_err(anyhow::Error::msg)?;
     let seen = observe::observe(ctx, Intent::Observe).await;
     let (workload, server) = primary(ctx, &seen, &request).await?;
     let login = login(ctx, request.secret.as_deref()).await?;
@@ -143,7 +143,7 @@ pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::
         )),
     };
     let functions = import.copy_functions().await.err();
-    let outcome = Outcome {
+    let outcome = Imported {
         from: from.to_string(),
         keys,
         seconds: begun.elapsed().as_secs(),
@@ -154,8 +154,8 @@ pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::
     Answer::new(describe(&outcome), &outcome)
 }
 
-fn describe(outcome: &Outcome) -> String {
-    let Outcome {
+fn describe(outcome: &Imported) -> String {
+    let Imported {
         from,
         keys,
         seconds,
@@ -188,7 +188,7 @@ fn writes_continue(from: &Endpoint) -> String {
 async fn copy_and_switch(
     ctx: &Context,
     seen: &Observation,
-    request: &Request,
+    request: &ImportRequest,
     source: &DataClient,
     server: &ServerClient,
     before: &DataFacts,
@@ -245,7 +245,7 @@ async fn copy_and_switch(
 /// Refuses the import if the copy lacks writes, or would replace new ones, without permission. Returns whether it lacks
 /// writes.
 async fn check_again(
-    request: &Request,
+    request: &ImportRequest,
     source: &DataClient,
     before: &DataFacts,
     import: &Import<'_>,
@@ -272,7 +272,7 @@ async fn check_again(
 async fn primary(
     ctx: &Context,
     seen: &Observation,
-    request: &Request,
+    request: &ImportRequest,
 ) -> anyhow::Result<(Workload, ServerClient)> {
     let primary = seen
         .primary()
@@ -319,7 +319,7 @@ async fn login(ctx: &Context, secret: Option<&str>) -> anyhow::Result<Login> {
 
 /// Checks everything that could stop the import halfway.
 async fn check(
-    request: &Request,
+    request: &ImportRequest,
     from: &DataFacts,
     ours: &DataFacts,
     workload: &Workload,
@@ -348,12 +348,12 @@ async fn check(
 
 /// Returns why the import would be wrong or would not fit, if so.
 fn refusal(
-    request: &Request,
+    request: &ImportRequest,
     from: &DataFacts,
     ours: &DataFacts,
     memory_bytes: Option<u64>,
 ) -> Option<String> {
-    let Request { from: host, .. } = request;
+    let ImportRequest { from: host, .. } = request;
     if from.in_cluster {
         return Some(format!(
             "{host} is part of a cluster and has only a part of its data"
@@ -438,8 +438,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn request(parameters: &Value) -> Result<Request, String> {
-        Request::read(parameters.as_object().unwrap())
+    fn request(parameters: &Value) -> Result<ImportRequest, String> {
+        ImportRequest::read(parameters.as_object().unwrap())
     }
 
     #[test]

@@ -38,7 +38,6 @@ use crate::{
 };
 use juju::{Environment, HookTools, hook_tools::LogLevel};
 use planner::{Intent, Observation};
-use workload::Backend as _;
 
 use self::{
     answer::{Answer, Format, unit_parameter},

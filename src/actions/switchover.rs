@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::unit::backoff::Backoff;
 use crate::{
     apply, observe,
     relations::peers,
@@ -41,7 +42,7 @@ pub struct Choice {
 /// The result of the action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Outcome {
+struct Switched {
     /// Whether the primary has changed.
     done: bool,
     /// The old primary.
@@ -64,7 +65,7 @@ struct Outcome {
     reasons: Vec<String>,
 }
 
-impl Outcome {
+impl Switched {
     const fn refused(reasons: Vec<String>) -> Self {
         Self {
             done: false,
@@ -239,7 +240,7 @@ pub async fn run(ctx: &mut Context, target: Option<&UnitName>) -> anyhow::Result
             choice.to
         ));
     }
-    let outcome = Outcome {
+    let outcome = Switched {
         done: true,
         from: Some(choice.from),
         to: Some(choice.to),
@@ -317,7 +318,7 @@ fn refusal(mut reasons: Vec<String>) -> anyhow::Result<Answer> {
     } else {
         format!("cannot switch over: {text}")
     };
-    Ok(Answer::new(String::new(), &Outcome::refused(reasons))?.failed(why))
+    Ok(Answer::new(String::new(), &Switched::refused(reasons))?.failed(why))
 }
 
 /// Returns whether all Sentinels that answer agree on `unit` as the primary.
@@ -331,8 +332,9 @@ fn all_agree_on(seen: &Observation, unit: &UnitName) -> bool {
 /// Observes until all Sentinels that answer agree on the new primary, or until the time limit.
 async fn wait_for_agreement(ctx: &Context, to: &UnitName) -> Observation {
     let end = Instant::now() + SWITCHOVER_SETTLE_LIMIT;
-    let mut pause = POLL_MIN;
+    let mut backoff = Backoff::new(POLL_MIN, POLL_MAX);
     loop {
+        let pause = backoff.pause();
         let seen = observe::observe(ctx, Intent::Observe).await;
         // If another server is still active as the primary, the switchover has failed, and waiting does not help.
         let unchanged = !seen.serving().is_empty() && !seen.serving().contains(to);
@@ -340,11 +342,10 @@ async fn wait_for_agreement(ctx: &Context, to: &UnitName) -> Observation {
             return seen;
         }
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(POLL_MAX);
     }
 }
 
-fn render(outcome: &Outcome) -> String {
+fn render(outcome: &Switched) -> String {
     let number = |value: Option<u64>, unit: &str| {
         value.map_or_else(String::new, |value| format!("{value}{unit}"))
     };

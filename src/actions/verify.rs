@@ -15,7 +15,7 @@ use planner::{
 use valkey::{
     Version,
     configuration::max_lag_seconds,
-    flaws::{LIST_DATE, Warning, is_newer_than_list},
+    vulnerabilities::{LIST_DATE, Warning, is_newer_than_list},
 };
 
 use super::{answer::Answer, fault_tolerance::FaultTolerance, probe::Probes, table};

@@ -110,7 +110,7 @@ pub(super) async fn verify_lease(ctx: &Context, seen: &Observation) -> anyhow::R
 /// Renews the membership lease for as long as this future is polled, if this unit holds the lease.
 ///
 /// Only returns if another unit has acquired the lease. If the primary does not answer for a while, it is asked again.
-pub(super) fn keep_lease(
+pub(super) fn renew_lease(
     ctx: &Context,
     seen: &Observation,
 ) -> impl Future<Output = anyhow::Error> + 'static {

@@ -32,7 +32,7 @@ pub async fn step(
             .with_context(|| format!("cannot {step}"))?;
     }
     // A step, for example saving a large data set, can take longer than the lease lasts.
-    let renewal = membership::keep_lease(ctx, seen);
+    let renewal = membership::renew_lease(ctx, seen);
     let change = tokio::select! {
         biased;
         lost = renewal => Err(lost),
@@ -118,8 +118,8 @@ pub(crate) use self::storage::prepare_storage;
 pub use self::{
     databags::record_position,
     processes::{
-        keep_watching_if_active, note_units, refresh_watch, renew_unit_files, start_charm_service,
-        start_watch, stop_backup, stop_charm_services,
+        ensure_watcher_if_active, record_units, refresh_watch, renew_unit_files,
+        start_charm_service, start_watch, stop_backup, stop_charm_services,
     },
     sentinel::{stop_sentinel, update_sentinel_settings},
     server_start::prepare_server,

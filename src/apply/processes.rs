@@ -91,7 +91,7 @@ async fn is_watch_outdated(workload: &Workload) -> bool {
 /// # Errors
 ///
 /// When the file cannot be written.
-pub async fn note_units(ctx: &Context) -> anyhow::Result<()> {
+pub async fn record_units(ctx: &Context) -> anyhow::Result<()> {
     let Some(workload) = &ctx.workload else {
         return Ok(());
     };
@@ -117,7 +117,7 @@ pub async fn note_units(ctx: &Context) -> anyhow::Result<()> {
 ///
 /// When its configuration file cannot be written, or it does not start.
 pub async fn start_watch(ctx: &Context) -> anyhow::Result<()> {
-    note_units(ctx).await?;
+    record_units(ctx).await?;
     let workload = ctx.require_workload()?;
     let path = workload.layout().watch_file();
     // If the secret cannot be read now, the file may be the last place that has the passwords.
@@ -150,7 +150,7 @@ pub async fn start_charm_service(workload: &Workload, service: Service) -> anyho
 /// # Errors
 ///
 /// When the watcher's file cannot be written, or the watcher does not start.
-pub async fn keep_watching_if_active(ctx: &Context) -> anyhow::Result<()> {
+pub async fn ensure_watcher_if_active(ctx: &Context) -> anyhow::Result<()> {
     let Some(workload) = &ctx.workload else {
         return Ok(());
     };

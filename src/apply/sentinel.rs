@@ -19,8 +19,6 @@ use valkey::{
     configuration::{SentinelSettings, epoch_lines, is_sentinels_own},
     hello::{self, Heard, Hello},
     limits::{EPOCH_MAX, SENTINEL_PORT, SERVER_PORT},
-    needs_no_password,
-    trusted::is_trusted,
 };
 use workload::{
     Backend as _, Service, ServiceStatus, Stop, Workload, WorkloadError, limits::SMALL_STOP_LIMIT,
@@ -55,7 +53,10 @@ pub(super) async fn start_sentinel(
     write_sentinel_users(&workload, &users).await?;
     // A Sentinel that requires no password is not the one that was started here: its file was replaced or emptied.
     if workload.status(Service::Sentinel).await?.is_running()
-        && needs_no_password(&endpoint(&ctx.juju.address, SENTINEL_PORT)?).await
+        && ctx
+            .network
+            .needs_no_password(&endpoint(&ctx.juju.address, SENTINEL_PORT)?)
+            .await
     {
         warn!("Sentinel runs without a password; restarting it");
         stop_sentinel(ctx).await?;
@@ -79,7 +80,7 @@ pub(super) async fn start_sentinel(
     }
     // The Sentinel of a member keeps its identity and its state, as far as the file still contains them.
     let new_file = || match ctx.juju.mine.state {
-        UnitState::Member => settings.restored(&own, epoch, is_trusted),
+        UnitState::Member => settings.restored(&own, epoch, |host| ctx.network.is_trusted(host)),
         _ => settings.render().map(|text| text + &epoch_lines(epoch)),
     };
     let text = if valid && !fresh {
@@ -139,13 +140,13 @@ pub(super) async fn start_sentinel(
 /// The new epoch must not be lower than those that units have recorded with their data.
 async fn epoch_after_damage(ctx: &Context, file: &str) -> anyhow::Result<u64> {
     let (named, epoch) = SentinelSettings::remembered(file);
-    let is_useful = epoch <= EPOCH_MAX && named.is_none_or(|host| is_trusted(&host));
+    let is_useful = epoch <= EPOCH_MAX && named.is_none_or(|host| ctx.network.is_trusted(&host));
     if is_useful || ctx.juju.mine.state != UnitState::Member {
         return Ok(0);
     }
     let is_invalid = |hello: &Hello| {
         let epoch = hello.current_epoch.max(hello.config_epoch);
-        epoch > EPOCH_MAX || !is_trusted(hello.primary.host())
+        epoch > EPOCH_MAX || !ctx.network.is_trusted(hello.primary.host())
     };
     let server = endpoint(&ctx.juju.address, SERVER_PORT)?;
     let password = ctx

@@ -98,7 +98,7 @@ async fn review(workload: &Workload) -> anyhow::Result<LastStart> {
         let killer = Kills::read(workload).await.killer_of(last.mark);
         let cause = Cause::of(complaint.map(cause_of), killer);
         if let Some(message) = message.as_deref().filter(|_| cause.sets_data_aside()) {
-            workload.note_unreadable(message).await?;
+            workload.record_unreadable(message).await?;
         }
         last.failures += 1;
         last.failure = Some(Failure { cause, message });

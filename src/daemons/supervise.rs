@@ -11,6 +11,7 @@ use tokio::{
 };
 use tracing::warn;
 
+use crate::unit::backoff::Backoff;
 use crate::unit::limits::{BACKUP_TIDY_LIMIT, WATCH_PERIOD, WATCH_RESTART_MAX};
 use workload::Service;
 
@@ -31,7 +32,7 @@ pub async fn run(
         return work.await;
     }
     let mut terminated = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
-    let mut pause = WATCH_PERIOD;
+    let mut backoff = Backoff::new(WATCH_PERIOD, WATCH_RESTART_MAX);
     loop {
         let started_at = Instant::now();
         let mut child =
@@ -58,10 +59,10 @@ pub async fn run(
             }
             status = child.wait() => warn!(%service, status = ?status.ok(), "The service has exited; starting it again"),
         }
-        pause = if started_at.elapsed() > WATCH_RESTART_MAX {
-            WATCH_PERIOD
+        let pause = if started_at.elapsed() > WATCH_RESTART_MAX {
+            backoff.restart()
         } else {
-            (pause * 2).min(WATCH_RESTART_MAX)
+            backoff.pause()
         };
         tokio::select! {
             _ = terminated.recv() => return Ok(()),

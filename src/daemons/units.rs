@@ -6,12 +6,12 @@ use std::{collections::BTreeMap, net::IpAddr};
 use tracing::{error, warn};
 
 use crate::{tls::peer_tls, users};
-use valkey::trusted::is_trusted;
+use valkey::Network;
 use workload::{Backend as _, Service, Stop, Workload, limits::SMALL_STOP_LIMIT};
 
 /// Trusts the hosts of all units, and encrypts connections to them if they use TLS. Without the file, only this unit's
 /// own host is trusted.
-pub(crate) async fn trust(workload: &Workload, address: &str) {
+pub(crate) async fn trust(network: &Network, workload: &Workload, address: &str) {
     let file = workload.read(&workload.layout().units_file()).await;
     let mut units: BTreeMap<String, bool> = file
         .ok()
@@ -19,15 +19,20 @@ pub(crate) async fn trust(workload: &Workload, address: &str) {
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
         .unwrap_or_default();
     units.insert(address.to_owned(), false);
-    peer_tls::connect_only_to(units, Some(workload), None).await;
+    peer_tls::connect_only_to(network, units, Some(workload), None).await;
 }
 
 /// Records that Sentinel was told of `host`, if that is not a unit. Returns whether the charm has to act.
 ///
 /// Sentinel logs in to every Sentinel and every primary that it is told of, sooner than anything could stop it.
-pub(super) async fn note_unknown_peer(workload: &Workload, address: &str, host: &str) -> bool {
-    trust(workload, address).await;
-    if is_trusted(host) || may_be_behind_name(address, host) {
+pub(super) async fn record_unknown_peer(
+    network: &Network,
+    workload: &Workload,
+    address: &str,
+    host: &str,
+) -> bool {
+    trust(network, workload, address).await;
+    if network.is_trusted(host) || may_be_behind_name(address, host) {
         return false;
     }
     warn!(
@@ -50,9 +55,14 @@ fn may_be_behind_name(address: &str, host: &str) -> bool {
 
 /// Stops the local Sentinel if it has just switched to a primary that is not a unit. The charm starts it again with a
 /// new configuration.
-pub(super) async fn stop_misled_sentinel(workload: &Workload, address: &str, primary: &str) {
-    trust(workload, address).await;
-    if is_trusted(primary) || may_be_behind_name(address, primary) {
+pub(super) async fn stop_misled_sentinel(
+    network: &Network,
+    workload: &Workload,
+    address: &str,
+    primary: &str,
+) {
+    trust(network, workload, address).await;
+    if network.is_trusted(primary) || may_be_behind_name(address, primary) {
         return;
     }
     let stop = Stop::surely(SMALL_STOP_LIMIT);

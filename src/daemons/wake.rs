@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use tokio::{sync::Notify, time::sleep};
 use tracing::{debug, info, warn};
 
+use crate::unit::backoff::Backoff;
 use crate::unit::{
     context::unix_now,
     limits::{WAKE_RETRY_MAX, WAKE_SPACING, WATCH_PERIOD},
@@ -57,7 +58,7 @@ impl Waker {
             self.wanted.notified().await;
             // Related changes come within moments, and one hook can handle all of them.
             sleep(WAKE_SPACING).await;
-            let mut pause = Duration::from_secs(1);
+            let mut backoff = Backoff::new(Duration::from_secs(1), WAKE_RETRY_MAX);
             loop {
                 match self.exec.run(&self.unit, &self.command).await {
                     Ok(output) if output.status.success() => break,
@@ -66,8 +67,7 @@ impl Waker {
                     }
                     Err(error) => warn!(error = %error, "Cannot wake the charm"),
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(WAKE_RETRY_MAX);
+                sleep(backoff.pause()).await;
             }
         }
     }

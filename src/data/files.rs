@@ -6,7 +6,6 @@ use tracing::{info, warn};
 use crate::unit::{connections::server_client, context::Context, note::Note};
 use planner::{Observation, stopping::discards_unused_log};
 use valkey::configuration::Persistence;
-use workload::Backend as _;
 
 use super::last_start::LastStart;
 

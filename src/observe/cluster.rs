@@ -25,7 +25,7 @@ use planner::{
 use valkey::{
     Credentials, PrimaryView, ReplicaView, ServerClient, ServerInfo,
     configuration::{SERVE_STALE, TLS_REPLICATION},
-    room::Connections,
+    connection_limit::Connections,
     server_info::Role as ServerRole,
 };
 
@@ -121,7 +121,13 @@ async fn ask(
         .collect();
     // What stays on the machine is not encrypted.
     known.insert(juju.address.clone(), false);
-    peer_tls::connect_only_to(known, ctx.workload.as_ref(), peer_tls::trusted(ctx)).await;
+    peer_tls::connect_only_to(
+        &ctx.network,
+        known,
+        ctx.workload.as_ref(),
+        peer_tls::trusted(ctx),
+    )
+    .await;
     let wanted = settings::wanted(ctx).await;
     let mut servers = BTreeMap::new();
     let mut sentinels = BTreeMap::new();

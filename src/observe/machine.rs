@@ -23,9 +23,8 @@ use planner::{
 };
 use valkey::{
     configuration::{Persistence, SentinelSettings, is_sentinels_own},
-    flaws::Warning,
     limits::SENTINEL_PORT,
-    needs_no_password,
+    vulnerabilities::Warning,
 };
 use workload::{
     Backend as _, Kind, Launch, Layout, PebbleWorkload, ServerBinary, Service, ServiceStatus,
@@ -239,7 +238,7 @@ pub(super) async fn observe(
     }
     if local.sentinel == Process::Running
         && let Ok(own) = endpoint(&ctx.juju.address, SENTINEL_PORT)
-        && needs_no_password(&own).await
+        && ctx.network.needs_no_password(&own).await
     {
         // Anybody could change this Sentinel's primary. The planner starts it again with the charm's configuration.
         local.sentinel = Process::Stopped;

@@ -11,9 +11,8 @@ pub async fn note(ctx: &Context) -> Option<Note> {
 
 /// Returns what is wrong with DNS, if this unit is a pod.
 pub async fn trouble(ctx: &Context) -> Option<String> {
-    ctx.workload.as_ref().filter(|it| it.kind().is_pod())?;
     // The name of all pods exists as long as this one does. Its own name would come from `/etc/hosts`.
-    let (_, all_pods) = ctx.juju.address.split_once('.')?;
+    let (_, all_pods) = ctx.juju.address.split_once('.').filter(|_| ctx.is_pod())?;
     let what = match timeout(DNS_SLOW, lookup_host(format!("{all_pods}.:0"))).await {
         Ok(Ok(_)) => return None,
         Ok(Err(_)) => "does not know the pods".to_owned(),

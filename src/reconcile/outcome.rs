@@ -59,7 +59,7 @@ pub(super) async fn remember(ctx: &mut Context, seen: &Observation) {
             "Cannot record what the server's service needs to know"
         );
     }
-    if let Err(error) = apply::note_units(ctx).await {
+    if let Err(error) = apply::record_units(ctx).await {
         warn!(
             error = format!("{error:#}"),
             "Cannot record the units for the watcher"

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::unit::backoff::Backoff;
 use crate::unit::limits::{
     LEAVE_LIMIT, POLL_MAX, POLL_MIN, RECONCILE_LIMIT, RECONCILE_LIMIT_OTHERS,
 };
@@ -67,7 +68,7 @@ pub enum Next {
 pub struct Pacing {
     leaving: bool,
     limit: Duration,
-    pause: Duration,
+    backoff: Backoff,
     observations: u32,
 }
 
@@ -83,7 +84,7 @@ impl Pacing {
             } else {
                 RECONCILE_LIMIT
             },
-            pause: POLL_MIN,
+            backoff: Backoff::new(POLL_MIN, POLL_MAX),
             observations: 0,
         }
     }
@@ -114,16 +115,16 @@ impl Pacing {
             } else {
                 self.limit.min(RECONCILE_LIMIT_OTHERS)
             };
-            let pause = self.pause;
+            let pause = self.backoff.pause();
             if elapsed + pause >= limit {
                 return Next::End;
             }
-            self.pause = (pause * 2).min(POLL_MAX);
+
             return Next::Pause(pause);
         }
         match plan {
             Plan::Act { .. } if elapsed < self.limit => {
-                self.pause = POLL_MIN;
+                self.backoff = Backoff::new(POLL_MIN, POLL_MAX);
                 Next::Observe
             }
             _ => Next::End,

@@ -35,7 +35,7 @@ const LOGGING: &str = "logging";
 pub async fn reconcile(ctx: &Context) -> anyhow::Result<Option<Note>> {
     let mut first = None;
     for endpoint in [AGENT, METRICS, DASHBOARD, LOGGING] {
-        match keep_endpoint(ctx, endpoint).await {
+        match publish_endpoint(ctx, endpoint).await {
             Ok(()) => {}
             Err(error) if ctx.tools.was_deposed() => return Err(error),
             Err(error) => {
@@ -51,7 +51,7 @@ pub async fn reconcile(ctx: &Context) -> anyhow::Result<Option<Note>> {
     Ok(first.map(|text| Note::problem(text).until_solved()))
 }
 
-async fn keep_endpoint(ctx: &Context, endpoint: &str) -> anyhow::Result<()> {
+async fn publish_endpoint(ctx: &Context, endpoint: &str) -> anyhow::Result<()> {
     let relations = match ctx.juju.is_related(endpoint) {
         None => return Ok(()),
         Some(false) => Vec::new(),

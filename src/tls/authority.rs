@@ -27,7 +27,7 @@ const CERTIFICATE: &str = "certificate";
 const KEY: &str = "private-key";
 
 /// Creates the authority, as the leader, or renews its certificate.
-pub(super) async fn keep_authority(ctx: &mut Context) -> anyhow::Result<()> {
+pub(super) async fn ensure_authority(ctx: &mut Context) -> anyhow::Result<()> {
     let is_good = |certificate: &str| {
         let found = Certificate::read(certificate);
         found.is_some_and(|found| !found.is_authority_due(machine::now()))

@@ -46,13 +46,13 @@ pub struct Issuer {
     relation: String,
     /// Name of the application.
     pub application: String,
-    answers: Vec<Answer>,
+    answers: Vec<Issued>,
     refusals: Vec<Refusal>,
 }
 
 /// An issued certificate. All texts are in PEM format.
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct Issued {
     certificate: String,
     #[serde(rename = "certificate_signing_request")]
     request: String,
@@ -83,7 +83,7 @@ pub enum Progress {
 
 /// The request of this unit. The file with it also contains the key.
 #[derive(Serialize, Deserialize)]
-struct Request {
+struct SigningRequest {
     /// Juju's id of the relation. Another issuer may accept what the last one refused.
     relation: String,
     hosts: BTreeSet<String>,
@@ -109,7 +109,7 @@ struct Request {
 
 /// Returns the times, in seconds since 1970, at which this unit stops waiting for something about its request.
 pub async fn deadlines(workload: &Workload) -> Vec<i64> {
-    let Ok(Some(request)) = Request::read(workload).await else {
+    let Ok(Some(request)) = SigningRequest::read(workload).await else {
         return Vec::new();
     };
     let waits = [
@@ -120,7 +120,7 @@ pub async fn deadlines(workload: &Workload) -> Vec<i64> {
     waits.into_iter().filter_map(end).collect()
 }
 
-impl Request {
+impl SigningRequest {
     /// Reads the request; `None` if there is none, or it is damaged.
     async fn read(workload: &Workload) -> anyhow::Result<Option<Self>> {
         let path = workload.layout().certificate_request();
@@ -175,7 +175,7 @@ impl Request {
 /// While its secret cannot be used, the key of the `known` request stays in use.
 async fn chosen_key(
     ctx: &Context,
-    known: Option<&Request>,
+    known: Option<&SigningRequest>,
     notes: &mut Vec<Note>,
 ) -> anyhow::Result<Option<String>> {
     let option = "tls-client-private-key";
@@ -250,7 +250,7 @@ impl Issuer {
     /// Returns the authority of the certificate that a server has, `served`, if this issuer lists it.
     #[must_use]
     pub fn authority_of(&self, served: &str) -> Option<&str> {
-        let is_served = |answer: &&Answer| {
+        let is_served = |answer: &&Issued| {
             let certificate = answer.certificate.trim();
             !certificate.is_empty() && served.contains(certificate)
         };
@@ -281,7 +281,7 @@ impl Issuer {
         notes: &mut Vec<Note>,
     ) -> anyhow::Result<Progress> {
         let workload = ctx.workload.clone().context("there is no storage")?;
-        let known = Request::read(&workload).await?;
+        let known = SigningRequest::read(&workload).await?;
         let key = chosen_key(ctx, known.as_ref(), notes).await?;
         let is_narrow = ctx.juju.config.get(ONLY_CHOSEN).and_then(Value::as_bool) == Some(true);
         let hosts = if is_narrow { chosen } else { hosts };
@@ -295,7 +295,7 @@ impl Issuer {
             hosts: hosts.clone(),
             key: key.is_none().then(|| kind.unwrap_or(KeyKind::Rsa)),
         };
-        let fits = |known: &Request| {
+        let fits = |known: &SigningRequest| {
             let is_current = known.hosts == *hosts || known.hosts == wish::names(hosts);
             let has_key = match &key {
                 Some(key) => known.key == *key,
@@ -335,7 +335,7 @@ impl Issuer {
         };
         let (name, now) = (wish.common_name(chosen), machine::now());
         let text = certificate::request(name, &wish.hosts, &key, now)?;
-        let request = Request {
+        let request = SigningRequest {
             relation: self.relation.clone(),
             hosts: wish.hosts,
             key,
@@ -357,8 +357,8 @@ impl Issuer {
         &self,
         ctx: &Context,
         workload: &Workload,
-        known: &mut Request,
-        answer: &Answer,
+        known: &mut SigningRequest,
+        answer: &Issued,
         served: &str,
     ) -> anyhow::Result<Option<Progress>> {
         let name = &self.application;
@@ -401,7 +401,7 @@ impl Issuer {
 
     /// Writes the request to this unit's databag. The former one disappears, and with it the former certificate in the
     /// issuer's list.
-    async fn ask(&self, ctx: &Context, request: &Request) -> anyhow::Result<()> {
+    async fn ask(&self, ctx: &Context, request: &SigningRequest) -> anyhow::Result<()> {
         let all = json!([{ "certificate_signing_request": request.text, "ca": false }]);
         let bag = BTreeMap::from([("certificate_signing_requests".to_owned(), all.to_string())]);
         Ok(ctx.tools.relation_set(&self.relation, &bag).await?)

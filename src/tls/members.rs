@@ -31,13 +31,13 @@ use super::{
 
 /// Writes the files with which the local server and Sentinel connect to the other members. Returns whether they have
 /// changed.
-pub(super) async fn keep_files(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
-    Ok(keep_authorities(ctx, workload).await? | keep_client_certificate(ctx, workload).await?)
+pub(super) async fn write_files(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
+    Ok(write_authorities(ctx, workload).await? | write_client_certificate(ctx, workload).await?)
 }
 
 /// Issues the certificate that this unit shows as a client, unless it has one from the current authority. Returns whether
 /// it did.
-async fn keep_client_certificate(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
+async fn write_client_certificate(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
     let tls = ctx.juju.app_wanted.tls.as_ref();
     let tls = tls.context("the leader has to create the certificate authority first")?;
     let path = workload.layout().client_certificate();
@@ -53,7 +53,7 @@ async fn keep_client_certificate(ctx: &Context, workload: &Workload) -> anyhow::
 
 /// Writes the certificates of the authorities that the other members' certificates can come from. Returns whether they
 /// have changed.
-async fn keep_authorities(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
+async fn write_authorities(ctx: &Context, workload: &Workload) -> anyhow::Result<bool> {
     let path = workload.layout().trusted_authorities();
     let old = peer_tls::text(workload, &path).await;
     let current = peer_tls::trusted(ctx)

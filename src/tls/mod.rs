@@ -28,7 +28,7 @@ use crate::unit::{
 use planner::{Observation, peer_data::UnitState};
 
 use self::{
-    authority::{keep_authority, other_authorities, publish_issuer},
+    authority::{ensure_authority, other_authorities, publish_issuer},
     server::{is_wanted, serve, stop},
 };
 
@@ -92,7 +92,7 @@ async fn update(
     publish_issuer(ctx, issuer.as_ref()).await?;
     let behind = planner::tls::behind(seen, &ctx.juju.mine, members::trust(ctx).as_deref());
     if ctx.juju.leads_still() {
-        keep_authority(ctx).await?;
+        ensure_authority(ctx).await?;
         let others = other_authorities(ctx, issuer.as_ref());
         if let Some(tls) = &mut ctx.juju.app_wanted.tls {
             tls.others = others;

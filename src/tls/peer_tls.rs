@@ -13,10 +13,9 @@ use tracing::warn;
 use crate::unit::context::Context;
 use planner::peer_data::{UnitData, UnitState};
 use valkey::{
+    Network,
     configuration::{PeerTls, SentinelTls},
     credentials::hexadecimal,
-    encrypt,
-    trusted::trust_only,
 };
 use workload::{Backend as _, Layout, Workload};
 
@@ -65,6 +64,7 @@ pub fn is_used_to(ctx: &Context, data: &UnitData) -> bool {
 ///
 /// `authorities` are used if the unit has no certificates yet.
 pub async fn connect_only_to(
+    network: &Network,
     hosts: BTreeMap<String, bool>,
     workload: Option<&Workload>,
     authorities: Option<String>,
@@ -78,8 +78,8 @@ pub async fn connect_only_to(
     if trusted.is_empty() {
         trusted = authorities.unwrap_or_default();
     }
-    trust_only(hosts.into_keys());
-    if let Err(error) = encrypt(encrypted, &trusted) {
+    network.trust_only(hosts.into_keys());
+    if let Err(error) = network.encrypt(encrypted, &trusted) {
         warn!(error = %error, "Cannot encrypt connections to other units");
     }
 }

@@ -157,7 +157,7 @@ pub async fn files_for_start(ctx: &mut Context) -> Option<(PathBuf, Option<PeerT
         }
         let peers = peer_tls::settings(ctx, workload.layout());
         if peers.is_some() {
-            members::keep_files(ctx, &workload).await?;
+            members::write_files(ctx, &workload).await?;
             ctx.juju.mine.trusts = members::trust(ctx);
         }
         anyhow::Ok(peers)
@@ -185,7 +185,7 @@ pub(super) async fn serve(
     let path = workload.layout().server_certificate();
     let client = server_client(&ctx.juju.address, ctx.require_credentials()?).await?;
     let peers = peer_tls::settings(ctx, workload.layout());
-    let changed = peers.is_some() && members::keep_files(ctx, &workload).await?;
+    let changed = peers.is_some() && members::write_files(ctx, &workload).await?;
     let clients = transfer::write_file(ctx, &workload, notes).await?;
     let retrusts = changed || clients.as_ref().is_some_and(|file| file.changed);
     let clients = clients.as_ref().map(|file| file.path.as_path());

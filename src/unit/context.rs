@@ -6,7 +6,7 @@ use juju::{Environment, HookTools};
 use kubernetes::Access;
 use planner::{observation::Storage, pause::Pause};
 use valkey::{
-    Credentials, UsersSecret,
+    Credentials, Network, UsersSecret,
     configuration::{Options, option_text},
     membership::Unproven,
 };
@@ -43,6 +43,8 @@ pub struct Context {
     pub option_problem: Option<String>,
     /// Option `pause-after-unit-refresh`.
     pub pause: Pause,
+    /// The units to which this run may log in. Each observation updates them.
+    pub network: Network,
     /// Passwords of the internal users, once the leader has created them.
     pub credentials: Option<Credentials>,
     /// The local processes and files, once storage is attached.
@@ -63,7 +65,7 @@ impl Context {
     /// Puts together what is known before the passwords are read and the storage is opened.
     #[must_use]
     pub fn new(env: Environment, tools: HookTools, juju: JujuState) -> Self {
-        valkey::connect_from(&juju.address);
+        let network = Network::of_unit(&juju.address);
         let (options, option_problem) = match Options::from_config(&juju.config) {
             Ok(options) => (options, None),
             // The other options keep their effect, also on a server that starts now.
@@ -83,6 +85,7 @@ impl Context {
             juju,
             options,
             option_problem,
+            network,
             credentials: None,
             workload: None,
             lease_refused: None,
@@ -135,8 +138,7 @@ impl Context {
     /// A machine can itself be a pod of something else, so the workload backend decides.
     #[must_use]
     pub fn api_server(&self) -> Option<Access> {
-        let kind = self.workload.as_ref().map(Workload::kind)?;
-        Access::from_variables(|name| self.env.extra(name)).filter(|_| kind.is_pod())
+        Access::from_variables(|name| self.env.extra(name)).filter(|_| self.is_pod())
     }
 
     /// Returns the label of the secret with the internal users' passwords. Users of the charm rely on this label.

@@ -1,5 +1,6 @@
 //! What every part of the charm uses: the context of a run, connections, limits and logging.
 
+pub mod backoff;
 pub mod connections;
 pub mod context;
 pub mod juju_state;

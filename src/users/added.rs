@@ -33,7 +33,7 @@ pub async fn reconcile(ctx: &Context, seen: &Observation) -> Vec<Note> {
     if !seen.is_working_member() {
         return Vec::new();
     }
-    let notes = keep_users(ctx, seen).await.unwrap_or_else(|error| {
+    let notes = reconcile_users(ctx, seen).await.unwrap_or_else(|error| {
         warn!(
             error = format!("{error:#}"),
             "Cannot update the users of the server"
@@ -41,7 +41,7 @@ pub async fn reconcile(ctx: &Context, seen: &Observation) -> Vec<Note> {
         vec![Note::problem("cannot update the users: see the log").until_solved()]
     });
     if seen.monitor(&seen.me).is_some()
-        && let Err(error) = crate::users::sentinel_file::keep_sentinel_users(ctx).await
+        && let Err(error) = crate::users::sentinel_file::reconcile_sentinel_users(ctx).await
     {
         warn!(
             error = format!("{error:#}"),
@@ -52,7 +52,7 @@ pub async fn reconcile(ctx: &Context, seen: &Observation) -> Vec<Note> {
 }
 
 /// Restores the charm's own users, and returns a note for each one that the server refuses.
-async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<Vec<Note>> {
+async fn reconcile_users(ctx: &Context, seen: &Observation) -> anyhow::Result<Vec<Note>> {
     let server = server_client(&ctx.juju.address, ctx.require_credentials()?).await?;
     let found = server.acl_list().await?;
     if is_restoring(&found) {
@@ -69,13 +69,13 @@ async fn keep_users(ctx: &Context, seen: &Observation) -> anyhow::Result<Vec<Not
         ))
     });
     let notes = notes.collect();
-    keep_added_users(ctx, seen, &server, &found, &kept).await?;
+    adopt_added_users(ctx, seen, &server, &found, &kept).await?;
     Ok(notes)
 }
 
 /// Copies the users that people have added on the primary to all units and their ACL files. The server had the users
 /// in `found` before it got those in `kept`.
-async fn keep_added_users(
+async fn adopt_added_users(
     ctx: &Context,
     seen: &Observation,
     server: &ServerClient,

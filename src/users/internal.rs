@@ -80,7 +80,8 @@ async fn read_secret(ctx: &Context, id: &str) -> anyhow::Result<UsersSecret> {
         .secret_get(SecretRef::Id(&id), SecretRead::Refresh)
         .await
         .context("cannot read the secret")?;
-    UsersSecret::from_content(&content.0).context("the secret is incomplete")
+    let secret = UsersSecret::from_content(&content.0).context("the secret is incomplete")?;
+    Ok(secret.within(&ctx.network))
 }
 
 /// Recovers the passwords, as the leader, if the databag no longer names their secret or if the secret is gone.
@@ -128,7 +129,11 @@ async fn read_watch_file(ctx: &Context) -> Option<Credentials> {
         .ok()
         .flatten()?;
     let file: WatchFile = serde_json::from_slice(&bytes).ok()?;
-    Credentials::from_secret(&file.credentials).ok()
+    Some(
+        Credentials::from_secret(&file.credentials)
+            .ok()?
+            .within(&ctx.network),
+    )
 }
 
 /// Returns option `system-users`, if it is set.

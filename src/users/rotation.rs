@@ -22,7 +22,7 @@ use planner::{
     peer_data::UnitState,
     rotation::{self, Next, Phase},
 };
-use valkey::{Credentials, InternalUser, SentinelClient, ServerClient, UsersSecret};
+use valkey::{Credentials, InternalUser, UsersSecret};
 use workload::{Backend as _, Service};
 
 use super::{
@@ -95,7 +95,10 @@ async fn apply(ctx: &Context, secret: &UsersSecret) -> anyhow::Result<()> {
         let users = kept_users_with(ctx, current, other);
         let file = read_server_users(ctx).await?;
         renew_server_users(&workload, &users).await?;
-        let client = server(ctx, current, other).await?;
+        let client = with_either(secret, async |it| {
+            server_client(&ctx.juju.address, it).await
+        })
+        .await?;
         // A client's user that the server refuses is reported elsewhere, and must not stop the rotation.
         let refused = offer_users(&client, users.lines()).await?;
         if let Some((_, why)) = refused
@@ -116,7 +119,10 @@ async fn apply(ctx: &Context, secret: &UsersSecret) -> anyhow::Result<()> {
         let users = kept_sentinel_users(ctx, current, other);
         let file = read_sentinel_users(&workload).await?;
         write_sentinel_users(&workload, &users).await?;
-        let client = sentinel(ctx, current, other).await?;
+        let client = with_either(secret, async |it| {
+            sentinel_client(&ctx.juju.address, it).await
+        })
+        .await?;
         client.set_users(&users).await?;
         for name in ended_client_users(ctx, &file) {
             client.delete_user(name).await?;
@@ -132,26 +138,12 @@ async fn apply(ctx: &Context, secret: &UsersSecret) -> anyhow::Result<()> {
 }
 
 /// Connects with the passwords in use, or with the other ones if this unit has missed a phase.
-async fn server(
-    ctx: &Context,
-    current: &Credentials,
-    other: Option<&Credentials>,
-) -> anyhow::Result<ServerClient> {
-    let host = &ctx.juju.address;
-    match (server_client(host, current).await, other) {
-        (Err(_), Some(other)) => server_client(host, other).await,
-        (result, _) => result,
-    }
-}
-
-async fn sentinel(
-    ctx: &Context,
-    current: &Credentials,
-    other: Option<&Credentials>,
-) -> anyhow::Result<SentinelClient> {
-    let host = &ctx.juju.address;
-    match (sentinel_client(host, current).await, other) {
-        (Err(_), Some(other)) => sentinel_client(host, other).await,
+async fn with_either<T>(
+    secret: &UsersSecret,
+    connect: impl AsyncFn(&Credentials) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    match (connect(&secret.current).await, &secret.other) {
+        (Err(_), Some(other)) => connect(other).await,
         (result, _) => result,
     }
 }

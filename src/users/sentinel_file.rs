@@ -53,7 +53,7 @@ pub fn kept_sentinel_users(
 /// # Errors
 ///
 /// When Sentinel does not answer, or the file cannot be read or written.
-pub async fn keep_sentinel_users(ctx: &Context) -> anyhow::Result<()> {
+pub async fn reconcile_sentinel_users(ctx: &Context) -> anyhow::Result<()> {
     let workload = ctx.require_workload()?;
     let credentials = ctx.require_credentials()?;
     let sentinel = sentinel_client(&ctx.juju.address, credentials).await?;

@@ -27,7 +27,7 @@ use testkit::{
     wire::{Reply, Wire},
     writers::{Kind, Writers},
 };
-use valkey::flaws::Warning;
+use valkey::vulnerabilities::Warning;
 
 /// A server outside of the application that accepts any password from Sentinels and replicas.
 struct ForeignServer {

@@ -2,7 +2,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
     ffi::OsString,
     future::Future,
     io,
@@ -59,7 +58,6 @@ pub struct Process {
     /// Notified when the process is killed.
     pub killed: Notify,
     dead: Cell<bool>,
-    trusted: RefCell<Option<BTreeSet<String>>>,
 }
 
 tokio::task_local! {
@@ -81,7 +79,6 @@ impl Process {
             staged: RefCell::default(),
             killed: Notify::new(),
             dead: Cell::new(false),
-            trusted: RefCell::default(),
         })
     }
 
@@ -291,10 +288,6 @@ impl valkey::simulation::Network for Process {
     fn fill(&self, bytes: &mut [u8]) -> bool {
         self.ctx.with(|world| world.rng.fill(bytes));
         true
-    }
-
-    fn trusted(&self) -> &RefCell<Option<BTreeSet<String>>> {
-        &self.trusted
     }
 }
 

@@ -197,7 +197,7 @@ impl Environment {
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
             .collect();
-        let vars = Reader(&variables);
+        let vars = Variables(&variables);
         Ok(Self {
             unit: vars
                 .unit("JUJU_UNIT_NAME")?
@@ -259,9 +259,9 @@ impl Environment {
 }
 
 /// Reads typed values from the variables.
-struct Reader<'a>(&'a BTreeMap<String, String>);
+struct Variables<'a>(&'a BTreeMap<String, String>);
 
-impl Reader<'_> {
+impl Variables<'_> {
     fn text(&self, variable: &str) -> Option<String> {
         self.0.get(variable).cloned()
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use hyper::Method;
+use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

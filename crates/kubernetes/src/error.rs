@@ -44,7 +44,7 @@ pub enum ApiError {
         /// The attempted request.
         what: String,
         /// The HTTP error.
-        source: hyper::Error,
+        source: reqwest::Error,
     },
     /// There was no answer in time.
     #[error("cannot {what}: the Kubernetes API did not answer within {} s", API_CALL_TIMEOUT.as_secs())]
@@ -70,13 +70,11 @@ pub enum ApiError {
         /// The parse error.
         source: serde_json::Error,
     },
-    /// The answer is too large or incomplete.
-    #[error("cannot {what}: the answer of the Kubernetes API cannot be read")]
+    /// The answer is too large.
+    #[error("cannot {what}: the answer of the Kubernetes API is too large")]
     Unread {
         /// The attempted request.
         what: String,
-        /// What is wrong with it.
-        source: http_connection::ReadError,
     },
     /// The name of an object is invalid.
     #[error("cannot ask the Kubernetes API for `{0}`: this is not a valid object name")]

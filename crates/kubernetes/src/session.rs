@@ -1,21 +1,15 @@
 //! A connection to the Kubernetes API server and the requests that the charm needs.
 
-use std::{sync::Arc, time::Duration};
+use std::{error::Error, io, sync::Arc};
 
-use http_body_util::{BodyExt as _, Full};
-use http_connection::Connection;
-use hyper::{Method, Request, body::Bytes, header};
+use reqwest::{Client, Method, RequestBuilder, header, redirect::Policy};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::{
-    TlsConnector,
-    client::TlsStream,
-    rustls::{
-        ClientConfig, RootCertStore,
-        crypto::ring,
-        pki_types::{CertificateDer, ServerName, pem::PemObject as _},
-    },
+use tokio::time::timeout;
+use tokio_rustls::rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, pem::PemObject as _},
 };
 
 use super::{
@@ -30,8 +24,9 @@ use crate::limits::{
 
 /// A connection to the API server.
 pub struct Session {
-    connection: Connection<Full<Bytes>>,
+    client: Client,
     host: String,
+    port: u16,
     token: String,
     namespace: String,
 }
@@ -40,42 +35,27 @@ pub struct Session {
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
 impl Session {
-    /// Connects as the pod's service account.
+    /// Prepares requests as the pod's service account.
     ///
     /// # Errors
     ///
-    /// [`ApiError`] if the account is invalid or the API server is unreachable.
+    /// [`ApiError`] if the account is invalid.
     pub async fn open(access: &Access) -> Result<Self, ApiError> {
         let (token, authorities, namespace) =
             tokio::try_join!(access.token(), access.authorities(), access.namespace())?;
-        let tls = tls(&authorities)?;
-        let (host, port) = (access.host(), access.port());
-        let at = || (host.to_owned(), port);
-        let late = |_| {
-            let (host, port) = at();
-            ApiError::ConnectTimeout { host, port }
-        };
-        let failed = |source| {
-            let (host, port) = at();
-            ApiError::Connect { host, port, source }
-        };
-        let stream = within(API_CONNECT_TIMEOUT, connect(host, port, tls))
-            .await
-            .map_err(late)?
-            .map_err(failed)?;
-        let opened = within(API_CONNECT_TIMEOUT, Connection::open(stream));
-        let connection = opened.await.map_err(late)?.map_err(|source| {
-            let what = "connect to the API server".to_owned();
-            ApiError::Broken { what, source }
-        })?;
-        let host = if host.contains(':') {
-            format!("[{host}]:{port}")
-        } else {
-            format!("{host}:{port}")
-        };
+        let client = Client::builder()
+            .tls_backend_preconfigured(tls(&authorities)?)
+            .connect_timeout(API_CONNECT_TIMEOUT)
+            // The token is for the API server alone, whatever proxy the model has.
+            .no_proxy()
+            .redirect(Policy::none())
+            .user_agent(MANAGER)
+            .build()
+            .map_err(|error| ApiError::Unusable(error.to_string()))?;
         Ok(Self {
-            connection,
-            host,
+            client,
+            host: access.host().to_owned(),
+            port: access.port(),
             token,
             namespace,
         })
@@ -202,9 +182,9 @@ impl Session {
         method: Method,
         path: &str,
         body: Option<(&str, &Value)>,
-    ) -> Result<Bytes, ApiError> {
+    ) -> Result<Vec<u8>, ApiError> {
         let request = self.request(method, path, body)?;
-        let Ok(answer) = within(API_CALL_TIMEOUT, self.exchange(what.clone(), request)).await
+        let Ok(answer) = timeout(API_CALL_TIMEOUT, self.exchange(what.clone(), request)).await
         else {
             return Err(ApiError::Timeout { what });
         };
@@ -214,12 +194,12 @@ impl Session {
     /// Returns with the first change of the objects that `path` watches, or when the API server ends the request.
     pub(super) async fn watch(&mut self, path: &str) -> Result<(), ApiError> {
         let request = self.request(Method::GET, path, None)?;
-        let answer = self.connection.send(request).await.map_err(|source| {
-            let what = "watch for changes".to_owned();
-            ApiError::Broken { what, source }
-        })?;
+        let mut answer = request
+            .send()
+            .await
+            .map_err(|error| self.failed("watch for changes", error))?;
         // Whatever comes, the caller reads the objects again.
-        answer.into_body().frame().await;
+        let _ = answer.chunk().await;
         Ok(())
     }
 
@@ -228,7 +208,7 @@ impl Session {
         method: Method,
         path: &str,
         body: Option<(&str, &Value)>,
-    ) -> Result<Request<Full<Bytes>>, ApiError> {
+    ) -> Result<RequestBuilder, ApiError> {
         let namespace = segment(&self.namespace)?;
         let path = match path.split(['/', '?']).next() {
             Some("nodes") => format!("/api/v1/{path}"),
@@ -238,38 +218,51 @@ impl Session {
             }
             _ => format!("/api/v1/namespaces/{namespace}/{path}"),
         };
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::HOST, &self.host)
-            .header(header::AUTHORIZATION, format!("Bearer {}", self.token))
-            .header(header::ACCEPT, "application/json")
-            .header(header::USER_AGENT, MANAGER);
-        let mut bytes = Bytes::new();
-        if let Some((kind, value)) = body {
-            request = request.header(header::CONTENT_TYPE, kind);
-            bytes = Bytes::from(value.to_string());
-        }
-        // This can only fail if the token has characters that are invalid in a header.
-        request
-            .body(Full::new(bytes))
-            .map_err(|_| ApiError::Unusable("its token is invalid".to_owned()))
+        let url = match (&self.host, self.port) {
+            (host, port) if host.contains(':') => format!("https://[{host}]:{port}{path}"),
+            (host, port) => format!("https://{host}:{port}{path}"),
+        };
+        let request = self
+            .client
+            .request(method, url)
+            .bearer_auth(&self.token)
+            .header(header::ACCEPT, "application/json");
+        Ok(match body {
+            Some((kind, value)) => request
+                .header(header::CONTENT_TYPE, kind)
+                .body(value.to_string()),
+            None => request,
+        })
     }
 
-    async fn exchange(
-        &mut self,
-        what: String,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Bytes, ApiError> {
-        let answer = match self.connection.send(request).await {
-            Ok(answer) => answer,
-            Err(source) => return Err(ApiError::Broken { what, source }),
-        };
-        let status = answer.status();
-        let body = match http_connection::read(answer.into_body(), API_ANSWER_BYTES_MAX).await {
-            Ok(body) => body,
-            Err(source) => return Err(ApiError::Unread { what, source }),
-        };
+    fn failed(&self, what: &str, error: reqwest::Error) -> ApiError {
+        let (host, port) = (self.host.clone(), self.port);
+        if error.is_builder() {
+            ApiError::Unusable("its token is invalid".to_owned())
+        } else if error.is_timeout() {
+            ApiError::ConnectTimeout { host, port }
+        } else if error.is_connect() {
+            let cause = std::iter::successors(error.source(), |&it| it.source()).last();
+            let source = io::Error::other(cause.map(ToString::to_string).unwrap_or_default());
+            ApiError::Connect { host, port, source }
+        } else {
+            ApiError::Broken {
+                what: what.to_owned(),
+                source: error.without_url(),
+            }
+        }
+    }
+
+    async fn exchange(&self, what: String, request: RequestBuilder) -> Result<Vec<u8>, ApiError> {
+        let failed = |error| self.failed(&what, error);
+        let mut answer = request.send().await.map_err(failed)?;
+        let (status, mut body) = (answer.status(), Vec::new());
+        while let Some(chunk) = answer.chunk().await.map_err(failed)? {
+            if body.len() + chunk.len() > API_ANSWER_BYTES_MAX {
+                return Err(ApiError::Unread { what });
+            }
+            body.extend_from_slice(&chunk);
+        }
         if status.is_success() {
             return Ok(body);
         }
@@ -281,26 +274,8 @@ impl Session {
     }
 }
 
-async fn within<T>(
-    limit: Duration,
-    work: impl Future<Output = T>,
-) -> Result<T, tokio::time::error::Elapsed> {
-    timeout(limit, work).await
-}
-
-async fn connect(
-    host: &str,
-    port: u16,
-    tls: Arc<ClientConfig>,
-) -> std::io::Result<TlsStream<TcpStream>> {
-    let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
-    let stream = TcpStream::connect((host, port)).await?;
-    stream.set_nodelay(true)?;
-    TlsConnector::from(tls).connect(name, stream).await
-}
-
 /// Creates a TLS configuration that trusts only the cluster's own certificate authorities.
-fn tls(authorities: &str) -> Result<Arc<ClientConfig>, ApiError> {
+fn tls(authorities: &str) -> Result<ClientConfig, ApiError> {
     let unusable = |error: &dyn std::fmt::Display| ApiError::Unusable(error.to_string());
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
@@ -315,7 +290,7 @@ fn tls(authorities: &str) -> Result<Arc<ClientConfig>, ApiError> {
         .map_err(|error| unusable(&error))?
         .with_root_certificates(roots)
         .with_no_client_auth();
-    Ok(Arc::new(config))
+    Ok(config)
 }
 
 /// Validates an object name that becomes part of a URL path.

@@ -6,7 +6,7 @@
 //! 2. Who should be the primary? `succession`; `takeover` chooses the successor of one that still works. [`shutdown`]
 //!    answers for a unit that shuts down, [`data_source`] for the order of a person.
 //! 3. What should this unit be? `target`: a member, departed, stopped, or what it is now.
-//! 4. Which steps lead there? `steps`. They request and release locks through `locks`.
+//! 4. Which steps lead there? `steps`. They request and release locks through `locking`.
 //!
 //! Everything that a decision needs is in the [`Observation`]; what is unknown stays unknown there. A plan ends where
 //! its information ends: after a switchover, for example, the unit has to observe the new primary before it can plan
@@ -29,15 +29,17 @@ pub mod invariants;
 mod leader;
 pub mod limits;
 pub mod lock;
-mod locks;
+mod locking;
 pub mod memory_limit;
 mod names;
 pub mod numbers;
 pub mod observation;
 pub mod pause;
+mod pause_option;
 pub mod peer_data;
 mod peer_values;
 pub mod placement;
+mod progress;
 mod reason;
 pub mod refresh;
 pub mod roles;
@@ -62,8 +64,7 @@ pub mod fixture;
 mod properties;
 #[cfg(test)]
 mod refresh_tests;
-#[cfg(test)]
-mod simulation;
+
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -72,7 +73,7 @@ mod waiting_tests;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    locks::give_up,
+    locking::give_up,
     names::UnitName,
     observation::{Intent, Observation},
     peer_values::one_line,

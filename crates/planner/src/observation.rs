@@ -11,6 +11,7 @@ use super::{
     peer_data::{AppData, Identity, UnitData},
 };
 use crate::limits::{EPOCH_MAX, TARGET_SILENCE_MAX_S};
+pub use crate::progress::Progress;
 
 /// An observed value, or why it is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +106,7 @@ pub struct Settings {
     pub databases: Option<u32>,
     /// After which units a refresh pauses.
     #[serde(default)]
-    pub pause: crate::pause::Pause,
+    pub pause: crate::pause_option::Pause,
 }
 
 /// Whether the passwords of the internal users are available.
@@ -315,15 +316,6 @@ pub enum Role {
         /// Progress of a full sync, while one is running.
         syncing: Option<Progress>,
     },
-}
-
-/// Progress in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// Bytes done.
-    pub done: u64,
-    /// Bytes in total, if known.
-    pub total: Option<u64>,
 }
 
 /// A replica as its primary reports it.

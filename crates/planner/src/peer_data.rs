@@ -354,12 +354,12 @@ impl fmt::Display for Malformed {
 }
 
 /// Reads a databag key by key. An unreadable value stays at its default and is reported.
-struct Reader<'a> {
+struct BagFields<'a> {
     bag: &'a Databag,
     malformed: Vec<Malformed>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> BagFields<'a> {
     const fn new(bag: &'a Databag) -> Self {
         Self {
             bag,
@@ -401,7 +401,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-impl Reader<'_> {
+impl BagFields<'_> {
     /// Reads the state of a unit. A unit with an unreadable state counts as a member.
     ///
     /// If a member counted as new, the quorum would be lowered and the member pruned. The opposite mistake only causes
@@ -441,7 +441,7 @@ impl AppData {
     /// Reads the application's databag.
     #[must_use]
     pub fn from_databag(bag: &Databag) -> (Self, Vec<Malformed>) {
-        let mut reader = Reader::new(bag);
+        let mut reader = BagFields::new(bag);
         let data = Self {
             deployment_id: reader.text("deployment-id"),
             bootstrap: reader.json("founding"),
@@ -496,7 +496,7 @@ impl UnitData {
     /// Reads a unit's databag.
     #[must_use]
     pub fn from_databag(bag: &Databag) -> (Self, Vec<Malformed>) {
-        let mut reader = Reader::new(bag);
+        let mut reader = BagFields::new(bag);
         let data = Self {
             address: reader.text("address"),
             state: reader.state(),

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{names::UnitName, observation::Progress, peer_data::LockPurpose};
+use super::{names::UnitName, peer_data::LockPurpose, progress::Progress};
 
 /// How urgent a reason is; decides which Juju status shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

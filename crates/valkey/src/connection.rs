@@ -4,29 +4,27 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisResult, Value, cmd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{COMMAND_TIMEOUT, CONNECT_TIMEOUT, FULL_RETRY, REPLY_WORD_MAX_BYTES};
 use crate::stream::{Allowance, Bounded};
-use crate::trusted::is_trusted;
-use crate::{Endpoint, Password, ValkeyError, encryption, names};
+
+use crate::{Endpoint, Network, Password, ValkeyError, encryption, names};
 
 /// As whom to log in.
 #[derive(Clone, Default)]
 pub struct Login {
     user: Option<String>,
     password: Option<String>,
-    /// Whether it is the charm's own, which nobody but units may hear.
-    internal: bool,
+    /// Where it may be sent, if it is one of the charm's own.
+    network: Option<Network>,
 }
 
 impl Login {
@@ -36,7 +34,7 @@ impl Login {
         Self {
             user,
             password: Some(password),
-            internal: false,
+            network: None,
         }
     }
 
@@ -44,9 +42,13 @@ impl Login {
     pub(super) fn of(user: &str, password: &Password) -> Self {
         let login = Self::new(Some(user.to_owned()), password.expose().to_owned());
         Self {
-            internal: true,
+            network: Some(password.network()),
             ..login
         }
+    }
+
+    fn may_go_to(&self, endpoint: &Endpoint) -> bool {
+        (self.network.as_ref()).is_none_or(|network| network.is_trusted(endpoint.host()))
     }
 
     /// Returns the command, or nothing where nobody has to log in.
@@ -79,7 +81,7 @@ enum Link {
     Socket {
         inner: MultiplexedConnection,
         allowance: Allowance,
-        _reader: Arc<Reader>,
+        _reader: Arc<ReplyTask>,
     },
     /// The models of a simulation, and how the process greeted.
     #[cfg(feature = "simulation")]
@@ -98,7 +100,7 @@ impl Link {
         Ok(Self::Socket {
             inner,
             allowance,
-            _reader: Arc::new(Reader(tokio::spawn(reader))),
+            _reader: Arc::new(ReplyTask(tokio::spawn(reader))),
         })
     }
 
@@ -151,9 +153,9 @@ fn broken_pipe() -> redis::RedisError {
 const NOT_A_UNIT: &str = "no unit of this application is known to have this address";
 
 /// What reads the answers; it ends with the connection, whatever is still on its way.
-struct Reader(JoinHandle<()>);
+struct ReplyTask(JoinHandle<()>);
 
-impl Drop for Reader {
+impl Drop for ReplyTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -172,7 +174,7 @@ pub(super) async fn connected<C, F: Future<Output = RedisResult<C>>>(
         endpoint: endpoint.clone(),
         reason,
     };
-    if login.internal && !is_trusted(endpoint.host()) {
+    if !login.may_go_to(endpoint) {
         return Err(unreachable(NOT_A_UNIT.to_owned()));
     }
     let begun = Instant::now();
@@ -259,9 +261,10 @@ async fn logged_in(endpoint: &Endpoint, host: &str, login: &Login) -> Result<Bou
 
 /// Connects to `endpoint` at `host`, encrypted if it is a unit that accepts TLS and will get a password of the charm.
 async fn stream_to(endpoint: &Endpoint, host: &str, login: &Login) -> std::io::Result<Bounded> {
-    let tls = encryption::to(endpoint.host()).filter(|_| login.internal);
+    let network = login.network.clone().unwrap_or_default();
+    let tls = network.encryption_to(endpoint.host());
     let port = endpoint.for_peer(tls.is_some()).port();
-    let stream = connect(host, port).await?;
+    let stream = network.connect(host, port).await?;
     let Some(tls) = tls else {
         return Ok(Bounded::new(stream));
     };
@@ -270,37 +273,6 @@ async fn stream_to(endpoint: &Endpoint, host: &str, login: &Login) -> std::io::R
         std::io::Error::new(error.kind(), format!("no TLS on port {port}: {error}"))
     };
     Ok(Bounded::new(encrypted.map_err(refused)?))
-}
-
-/// The address of this process's unit, if that is on the loopback interface.
-static SOURCE: OnceLock<IpAddr> = OnceLock::new();
-
-/// Sets the address of this process's unit.
-///
-/// Units that share a machine have loopback addresses. They connect from their own one, so that whoever is cut off from
-/// the others still reaches its own processes, and only those. Elsewhere, the system selects the address.
-pub fn connect_from(address: &str) {
-    if let Some(address) = address.parse().ok().filter(IpAddr::is_loopback) {
-        let _ = SOURCE.set(address);
-    }
-}
-
-/// Connects to a host, usually an address. This has no time limit of its own; the caller has to set one.
-///
-/// It is private, so that no password bypasses the checks and the encryption of [`connected`].
-async fn connect(host: &str, port: u16) -> std::io::Result<TcpStream> {
-    let stream = match (SOURCE.get(), host.parse()) {
-        (Some(IpAddr::V4(source)), Ok(IpAddr::V4(to))) if to.is_loopback() => {
-            let socket = TcpSocket::new_v4()?;
-            socket.bind(SocketAddr::new(IpAddr::V4(*source), 0))?;
-            socket
-                .connect(SocketAddr::new(IpAddr::V4(to), port))
-                .await?
-        }
-        _ => TcpStream::connect((host, port)).await?,
-    };
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 /// Reads up to the end of the first line, which is all that follows a login.
@@ -332,22 +304,6 @@ pub(super) async fn subscriber(
 fn unnamed() -> RedisConnectionInfo {
     // One round trip less; the name of a library tells a person nothing here.
     RedisConnectionInfo::default().set_skip_set_lib_name()
-}
-
-/// Returns whether who listens at `endpoint` takes commands from anybody; who does not answer does not.
-pub async fn needs_no_password(endpoint: &Endpoint) -> bool {
-    #[cfg(feature = "simulation")]
-    if crate::simulation::is_on() {
-        return false;
-    }
-    let asked = async {
-        let mut stream = connect(endpoint.host(), endpoint.port()).await?;
-        stream.write_all(b"PING\r\n").await?;
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer).await?;
-        std::io::Result::Ok(answer == *b"+PONG")
-    };
-    matches!(timeout(CONNECT_TIMEOUT, asked).await, Ok(Ok(true)))
 }
 
 impl Connection {
@@ -391,7 +347,7 @@ impl Connection {
             endpoint: endpoint.clone(),
             reason: reason.to_owned(),
         };
-        if login.internal && !is_trusted(endpoint.host()) {
+        if !login.may_go_to(endpoint) {
             return Err(unreachable(NOT_A_UNIT));
         }
         let user = login.user.as_deref().unwrap_or("default");

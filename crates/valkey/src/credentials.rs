@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::limits::{PASSWORD_LENGTH, PASSWORD_MAX_BYTES};
+use crate::{Network, former_names};
 
 /// An internal user of the charm. Related charms know these names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -52,9 +53,17 @@ impl InternalUser {
 }
 
 /// A password. Only [`Password::expose`] reveals its text; `Debug` hides it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Password(String);
+pub struct Password(String, Option<Network>);
+
+impl PartialEq for Password {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for Password {}
 
 /// Why a text is not a valid password. The error never includes the text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +103,7 @@ impl Password {
         {
             return Err(PasswordError::Characters);
         }
-        Ok(Self(text))
+        Ok(Self(text, None))
     }
 
     /// Generates a random password of [`PASSWORD_LENGTH`] letters, digits, hyphens and underscores.
@@ -113,6 +122,7 @@ impl Password {
                 .iter()
                 .map(|b| char::from(ALPHABET[usize::from(b % 64)]))
                 .collect(),
+            None,
         ))
     }
 
@@ -120,6 +130,13 @@ impl Password {
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
+    }
+
+    /// Returns where the charm may log in with it.
+    pub(crate) fn network(&self) -> Network {
+        self.1
+            .clone()
+            .unwrap_or_else(|| former_names::NETWORK.clone())
     }
 
     /// Returns the SHA-256 hash in hexadecimal, as ACL rules have it after `#`.
@@ -199,6 +216,21 @@ impl Credentials {
     pub fn password(&self, user: InternalUser) -> &Password {
         // Both constructors set a password for every user.
         &self.passwords[&user]
+    }
+
+    /// Returns the same passwords for logins within `network`.
+    #[must_use]
+    pub fn within(mut self, network: &Network) -> Self {
+        for password in self.passwords.values_mut() {
+            password.1 = Some(network.clone());
+        }
+        self
+    }
+
+    /// Returns the network within which they are used.
+    #[must_use]
+    pub fn network(&self) -> Network {
+        self.password(InternalUser::CharmedOperator).network()
     }
 
     /// Replaces the password of `user`.

@@ -3,9 +3,8 @@
 //! Certificates are checked as the servers do among themselves: they have to come from an authority that the units
 //! trust. Their names are not compared, because some authorities issue certificates without addresses.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -24,48 +23,6 @@ use tokio_rustls::rustls::{
     ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-/// How to connect to the units that accept TLS; `None` if none has to be.
-static ENCRYPTION: RwLock<Option<Encryption>> = RwLock::new(None);
-
-struct Encryption {
-    hosts: BTreeSet<String>,
-    authorities: String,
-    config: Arc<ClientConfig>,
-}
-
-/// Encrypts later connections to `hosts` that use a password of the charm. These hosts need a certificate from one of
-/// the `authorities`, in PEM format.
-///
-/// # Errors
-///
-/// When `authorities` has no usable certificate. What was set before stays then.
-pub fn encrypt(hosts: BTreeSet<String>, authorities: &str) -> io::Result<()> {
-    let mut current = ENCRYPTION.write().unwrap_or_else(PoisonError::into_inner);
-    if hosts.is_empty() {
-        *current = None;
-        return Ok(());
-    }
-    // The watcher asks for the same every second. A configuration also keeps the sessions that can be resumed.
-    let same = current.take_if(|it| it.authorities == authorities);
-    let config = match same {
-        Some(same) => same.config,
-        None => configuration(authorities)?,
-    };
-    *current = Some(Encryption {
-        hosts,
-        authorities: authorities.to_owned(),
-        config,
-    });
-    Ok(())
-}
-
-/// Returns how to encrypt connections to `host`, or `None` if they are not encrypted.
-pub(super) fn to(host: &str) -> Option<Arc<ClientConfig>> {
-    let current = ENCRYPTION.read().unwrap_or_else(PoisonError::into_inner);
-    let found = current.as_ref().filter(|it| it.hosts.contains(host))?;
-    Some(Arc::clone(&found.config))
-}
-
 /// Encrypts a connection to `host`, its address or its name.
 pub(super) async fn encrypted(
     stream: TcpStream,
@@ -76,7 +33,8 @@ pub(super) async fn encrypted(
     TlsConnector::from(config).connect(name, stream).await
 }
 
-fn configuration(authorities: &str) -> io::Result<Arc<ClientConfig>> {
+/// Returns a configuration that trusts `authorities`, in PEM format.
+pub(super) fn configuration(authorities: &str) -> io::Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
         let certificate = certificate.map_err(io::Error::other)?;

@@ -7,13 +7,14 @@
 pub mod aof;
 pub mod configuration;
 mod connection;
+pub mod connection_limit;
 pub mod credentials;
 mod encryption;
 pub mod endpoint;
 pub mod error;
 pub mod events;
 mod fields;
-pub mod flaws;
+
 mod former_names;
 pub mod heartbeat;
 pub mod hello;
@@ -22,11 +23,12 @@ pub mod lease;
 pub mod limits;
 pub mod membership;
 pub mod names;
+mod network;
 #[cfg(test)]
 mod properties;
 pub mod random;
 pub mod rdb;
-pub mod room;
+
 pub mod sentinel;
 pub mod sentinel_view;
 pub mod server;
@@ -36,13 +38,15 @@ pub mod simulation;
 pub mod snapshot;
 mod stream;
 pub mod switchover;
-pub mod trusted;
+
 pub mod users_secret;
 pub mod version;
+pub mod vulnerabilities;
 
-pub use connection::{Login, connect_from, needs_no_password};
+pub use connection::Login;
 pub use credentials::{Credentials, InternalUser, Password};
-pub use encryption::encrypt;
+pub use network::Network;
+
 pub use endpoint::Endpoint;
 pub use error::ValkeyError;
 pub use sentinel::SentinelClient;
@@ -51,3 +55,10 @@ pub use server::ServerClient;
 pub use server_info::{Role, ServerInfo};
 pub use users_secret::UsersSecret;
 pub use version::Version;
+
+#[doc(hidden)]
+pub use {
+    connection_limit as room,
+    former_names::{connect_from, encrypt, needs_no_password, trusted},
+    vulnerabilities as flaws,
+};

@@ -8,13 +8,13 @@ use serde::Serialize;
 use tokio::sync::OnceCell;
 
 use crate::connection::{Connection, list_of, number_of, pairs_of, text_of};
+use crate::connection_limit::Connections;
 use crate::hello::{HELLO_CHANNEL, Hello};
 use crate::limits::{
     CLIENT_LIST_BYTES_MAX, COMMAND_TIMEOUT, MONITOR_NAME, SENTINEL_HELLO_PERIOD,
     SENTINEL_HELLO_PERIOD_NAMED, SENTINEL_INFO_PERIOD, SENTINEL_PING_PERIOD, SENTINEL_TILT_PERIOD,
     SENTINEL_TLS_PORT, SENTINEL_WRITE_TIMEOUT,
 };
-use crate::room::Connections;
 use crate::sentinel_view::Vote;
 use crate::server::millis;
 use crate::server_info::version_in;

@@ -4,9 +4,9 @@ use redis::Value;
 use serde::Serialize;
 
 use crate::connection::{list_of, number_of, text_of, word_of};
+use crate::connection_limit::Connections;
 use crate::fields::Fields;
 use crate::limits::{REPLICAS_MAX, SERVER_TLS_PORT};
-use crate::room::Connections;
 use crate::{Endpoint, Version};
 
 /// The replication role of a server.

@@ -84,9 +84,6 @@ pub trait Network {
     fn fill(&self, _bytes: &mut [u8]) -> bool {
         false
     }
-
-    /// Returns the hosts that this machine's processes trust, as [`crate::trusted`] keeps them in production.
-    fn trusted(&self) -> &std::cell::RefCell<Option<std::collections::BTreeSet<String>>>;
 }
 
 /// The connection has ended.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Credentials, InternalUser, Password, credentials::PasswordError};
+use crate::{Credentials, InternalUser, Network, Password, credentials::PasswordError};
 
 /// Key of the generation number.
 const GENERATION: &str = "users-number";
@@ -43,6 +43,16 @@ impl UsersSecret {
             other,
             number: number.unwrap_or(0),
         })
+    }
+
+    /// As [`Credentials::within`].
+    #[must_use]
+    pub fn within(self, network: &Network) -> Self {
+        Self {
+            current: self.current.within(network),
+            other: self.other.map(|other| other.within(network)),
+            ..self
+        }
     }
 
     /// Returns the content for a secret.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::pebble::ServiceSpec;
-use crate::systemd::Said;
+use crate::systemd::LogEntry;
 use crate::{
-    Backend as _, Launch, Layout, Pin, PreservedSet, SystemdWorkload, Workload, WorkloadError,
+    DataPresence, Keep, Launch, Layout, PebbleWorkload, Pin, PreservedSet, ProcessWorkload,
+    SystemdWorkload, Workload, WorkloadError,
 };
 
 #[doc(hidden)]
@@ -39,17 +40,29 @@ impl SystemdWorkload {
         self.with_graceful_shutdown(farewell)
     }
 
-    pub async fn said_outside_hooks(&self) -> Result<Vec<Said>, WorkloadError> {
+    pub async fn said_outside_hooks(&self) -> Result<Vec<LogEntry>, WorkloadError> {
         self.new_service_logs().await
     }
 
-    pub async fn logged_outside_hooks(&self) -> Result<Vec<Said>, WorkloadError> {
+    pub async fn logged_outside_hooks(&self) -> Result<Vec<LogEntry>, WorkloadError> {
         self.new_service_logs().await
     }
 }
 
 #[doc(hidden)]
 impl Workload {
+    pub async fn keep_aside(
+        &self,
+        label: &str,
+        keep: Keep,
+    ) -> Result<Option<PathBuf>, WorkloadError> {
+        self.preserve_data(label, keep).await
+    }
+
+    pub async fn note_unreadable(&self, message: &str) -> Result<(), WorkloadError> {
+        self.record_unreadable(message).await
+    }
+
     pub async fn hold(&self) -> Result<Pin, WorkloadError> {
         self.pin().await
     }
@@ -82,3 +95,41 @@ impl Workload {
         self.preserved_sets().await
     }
 }
+
+/// Gives a backend the methods of the data directory, which were part of [`crate::Backend`].
+macro_rules! data_directory {
+    ($backend:ident as $variant:ident) => {
+        data_directory! { $backend as $variant:
+            keep_aside(label: &str, keep: Keep) -> Option<PathBuf>;
+            preserve_data(label: &str, keep: Keep) -> Option<PathBuf>;
+            discard_log() -> ();
+            free_space_bytes() -> u64;
+            data_presence() -> DataPresence;
+            check_data_dir() -> ();
+            begin_loading() -> ();
+            end_loading() -> ();
+            note_unreadable(said: &str) -> ();
+            unreadable() -> Option<String>;
+            pin() -> Pin;
+            confirm_pin() -> ();
+            saved_position() -> Option<(String, u64)>;
+            write_about_pinned(about: &[u8]) -> ();
+            read_about_pinned() -> Option<Vec<u8>>;
+            unpin() -> ();
+            preserve_pinned_as(label: &str, about: &[u8]) -> Option<PathBuf>;
+            preserved_sets() -> Vec<PreservedSet>;
+        }
+    };
+    ($backend:ident as $variant:ident: $($name:ident($($argument:ident: $kind:ty),*) -> $result:ty;)+) => {
+        #[doc(hidden)]
+        impl $backend {
+            $(pub async fn $name(&self, $($argument: $kind),*) -> Result<$result, WorkloadError> {
+                Workload::$variant(self.clone()).$name($($argument),*).await
+            })+
+        }
+    };
+}
+
+data_directory!(ProcessWorkload as Process);
+data_directory!(SystemdWorkload as Systemd);
+data_directory!(PebbleWorkload as Pebble);

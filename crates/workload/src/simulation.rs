@@ -220,42 +220,6 @@ impl Backend for SimulatedWorkload {
         Ok(())
     }
 
-    async fn preserve_data(
-        &self,
-        label: &str,
-        keep: Keep,
-    ) -> Result<Option<PathBuf>, WorkloadError> {
-        if ask(|machine| machine.data_files()).is_none() {
-            return Ok(None);
-        }
-        let set = self.preserve(label, None)?;
-        if keep == Keep::Move {
-            ask(|machine| machine.remove_data());
-        }
-        Ok(Some(set))
-    }
-
-    async fn discard_log(&self) -> Result<(), WorkloadError> {
-        self.remove(&self.layout.append_only_dir()).await
-    }
-
-    async fn free_space_bytes(&self) -> Result<u64, WorkloadError> {
-        Ok(u64::MAX)
-    }
-
-    async fn data_presence(&self) -> Result<DataPresence, WorkloadError> {
-        Ok(ask(|machine| machine.data()))
-    }
-
-    async fn check_data_dir(&self) -> Result<(), WorkloadError> {
-        let data = self.layout.data();
-        let probe = data.join(".write-test");
-        ask(|machine| machine.write(&probe, b"."))
-            .map_err(|error| DataDirError::of(&data, error))?;
-        ask(|machine| machine.remove(&probe));
-        Ok(())
-    }
-
     async fn server(&self) -> Result<ServerBinary, WorkloadError> {
         Ok(ServerBinary {
             path: SERVER.into(),
@@ -270,26 +234,52 @@ impl Backend for SimulatedWorkload {
     async fn bound_logs(&self) -> Result<(), WorkloadError> {
         Ok(())
     }
+}
 
-    // The models read every data set that they wrote.
+#[allow(
+    clippy::unnecessary_wraps,
+    clippy::unused_self,
+    reason = "they answer in place of the data directory"
+)]
+impl SimulatedWorkload {
+    pub(crate) fn preserve_data(
+        &self,
+        label: &str,
+        keep: Keep,
+    ) -> Result<Option<PathBuf>, WorkloadError> {
+        if ask(|machine| machine.data_files()).is_none() {
+            return Ok(None);
+        }
+        let set = self.preserve(label, None)?;
+        if keep == Keep::Move {
+            ask(|machine| machine.remove_data());
+        }
+        Ok(Some(set))
+    }
 
-    async fn begin_loading(&self) -> Result<(), WorkloadError> {
+    pub(crate) fn discard_log(&self) -> Result<(), WorkloadError> {
+        ask(|machine| machine.remove(&self.layout.append_only_dir()));
         Ok(())
     }
 
-    async fn end_loading(&self) -> Result<(), WorkloadError> {
+    pub(crate) fn free_space_bytes(&self) -> Result<u64, WorkloadError> {
+        Ok(u64::MAX)
+    }
+
+    pub(crate) fn data_presence(&self) -> Result<DataPresence, WorkloadError> {
+        Ok(ask(|machine| machine.data()))
+    }
+
+    pub(crate) fn check_data_dir(&self) -> Result<(), WorkloadError> {
+        let data = self.layout.data();
+        let probe = data.join(".write-test");
+        ask(|machine| machine.write(&probe, b"."))
+            .map_err(|error| DataDirError::of(&data, error))?;
+        ask(|machine| machine.remove(&probe));
         Ok(())
     }
 
-    async fn note_unreadable(&self, _said: &str) -> Result<(), WorkloadError> {
-        Ok(())
-    }
-
-    async fn unreadable(&self) -> Result<Option<String>, WorkloadError> {
-        Ok(None)
-    }
-
-    async fn pin(&self) -> Result<PinResult, WorkloadError> {
+    pub(crate) fn pin(&self) -> Result<PinResult, WorkloadError> {
         let Some(live) = ask(|machine| machine.data_files()) else {
             return Ok(PinResult::Nothing);
         };
@@ -301,34 +291,34 @@ impl Backend for SimulatedWorkload {
         Ok(PinResult::Prepared)
     }
 
-    async fn confirm_pin(&self) -> Result<(), WorkloadError> {
+    pub(crate) fn confirm_pin(&self) -> Result<(), WorkloadError> {
         if let Some(files) = ask(|machine| machine.read(&self.prepared())) {
-            self.unpin().await?;
+            self.unpin()?;
             write(&self.pinned(), &files)?;
         }
         Ok(())
     }
 
-    async fn saved_position(&self) -> Result<Option<(String, u64)>, WorkloadError> {
+    pub(crate) fn saved_position(&self) -> Result<Option<(String, u64)>, WorkloadError> {
         Ok(ask(|machine| machine.saved_position()))
     }
 
-    async fn write_about_pinned(&self, about: &[u8]) -> Result<(), WorkloadError> {
+    pub(crate) fn write_about_pinned(&self, about: &[u8]) -> Result<(), WorkloadError> {
         write(&self.about_pinned(), about)
     }
 
-    async fn read_about_pinned(&self) -> Result<Option<Vec<u8>>, WorkloadError> {
+    pub(crate) fn read_about_pinned(&self) -> Result<Option<Vec<u8>>, WorkloadError> {
         Ok(ask(|machine| machine.read(&self.about_pinned())))
     }
 
-    async fn unpin(&self) -> Result<(), WorkloadError> {
+    pub(crate) fn unpin(&self) -> Result<(), WorkloadError> {
         for file in [self.prepared(), self.pinned(), self.about_pinned()] {
             ask(|machine| machine.remove(&file));
         }
         Ok(())
     }
 
-    async fn preserve_pinned_as(
+    pub(crate) fn preserve_pinned_as(
         &self,
         label: &str,
         about: &[u8],
@@ -337,11 +327,11 @@ impl Backend for SimulatedWorkload {
             return Ok(None);
         }
         let set = self.preserve(label, Some(about))?;
-        self.unpin().await?;
+        self.unpin()?;
         Ok(Some(set))
     }
 
-    async fn preserved_sets(&self) -> Result<Vec<PreservedSet>, WorkloadError> {
+    pub(crate) fn preserved_sets(&self) -> Result<Vec<PreservedSet>, WorkloadError> {
         let set = |path: PathBuf| PreservedSet {
             about: ask(|machine| machine.read(&path.join(preserved::ABOUT))),
             path,

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use crate::unit::backoff::Backoff;
 use crate::{
     data::backup_files::{Closure, File as _},
     unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, BACKUP_RETRY_MAX, BACKUP_SURVEY_PERIOD},
@@ -26,20 +27,19 @@ use super::{
 /// Does the chores until the future is dropped. The first backup is due at `since`.
 pub(super) async fn run(worker: &Worker, since: Timestamp) {
     Scratch::remove(&worker.workload);
-    let mut retry = BACKUP_PAUSE_MIN;
+    let mut backoff = Backoff::new(BACKUP_PAUSE_MIN, BACKUP_RETRY_MAX);
     loop {
         let setup = worker.setup();
         let result = Box::pin(round(worker, since)).await;
         worker.state.borrow_mut().trouble = result.as_ref().err().map(text_of);
         let pause = match result {
             Ok(pause) => {
-                retry = BACKUP_PAUSE_MIN;
+                backoff.restart();
                 pause
             }
             Err(error) => {
                 warn!(error = format!("{error:#}"), "Backups do not work");
-                retry = (retry * 2).min(BACKUP_RETRY_MAX);
-                retry
+                backoff.pause()
             }
         };
         let reconfigured = async {

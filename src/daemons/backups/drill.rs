@@ -17,8 +17,8 @@ use valkey::{
 use workload::{Scratch, machine::now};
 
 use super::{
+    fit::{self, Fit},
     restore::{Download, PARTIAL, mismatch},
-    room::{self, Room},
     service::{Worker, text_of},
 };
 
@@ -77,9 +77,9 @@ pub(super) async fn run(
 }
 
 /// Returns which way a restore would go, if the primary answers.
-async fn room_for(worker: &Worker, backup: &Backup, content: &Summary) -> Option<Room> {
+async fn room_for(worker: &Worker, backup: &Backup, content: &Summary) -> Option<Fit> {
     let target = DataClient::of_server(&worker.primary().await.ok()?.0);
-    room::assess(worker, &target, content, &backup.facts)
+    fit::assess(worker, &target, content, &backup.facts)
         .await
         .ok()
 }

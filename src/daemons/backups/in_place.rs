@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::unit::backoff::Backoff;
 use crate::{
     data::backup_files::{Closure, File as _},
     unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, RESTORE_CLOSE_LIMIT, RESTORE_UNDO_RETRY_MAX},
@@ -21,8 +22,8 @@ use valkey::{
 };
 
 use super::{
+    fit::Fit,
     restore::{self, Download},
-    room::Room,
     service::{Worker, text_of},
 };
 
@@ -31,7 +32,7 @@ pub(super) async fn replace(
     worker: &Worker,
     primary: &ServerClient,
     claim: &InPlace<'_>,
-    room: &Room,
+    room: &Fit,
     content: &Summary,
     snapshot: Reader<'_>,
 ) -> anyhow::Result<String> {
@@ -157,7 +158,8 @@ async fn find(worker: &Worker, id: &str) -> anyhow::Result<(Store, Backup)> {
 
 /// Undoes interrupted restores of any unit, until the future is dropped.
 pub(super) async fn recover(worker: &Worker) {
-    let mut pause = BACKUP_PAUSE_MIN;
+    let mut backoff = Backoff::new(BACKUP_PAUSE_MIN, RESTORE_UNDO_RETRY_MAX);
+    let mut pause = backoff.pause();
     loop {
         sleep(pause).await;
         let trouble = Box::pin(take_over(worker))
@@ -165,10 +167,10 @@ pub(super) async fn recover(worker: &Worker) {
             .err()
             .map(|it| text_of(&it));
         pause = match &trouble {
-            None => BACKUP_PAUSE_MIN,
+            None => backoff.restart(),
             Some(error) => {
                 warn!(error, "Cannot go back to the previous data");
-                (pause * 2).min(RESTORE_UNDO_RETRY_MAX)
+                backoff.pause()
             }
         };
         let mut state = worker.state.borrow_mut();

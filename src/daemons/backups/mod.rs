@@ -4,11 +4,11 @@
 mod chores;
 mod create;
 mod drill;
+mod fit;
 mod in_place;
 mod restore;
-mod room;
 mod service;
 mod shipping;
 
-pub(crate) use crate::daemons::backups::room::memory_of;
+pub(crate) use crate::daemons::backups::fit::memory_of;
 pub use crate::daemons::backups::service::run;

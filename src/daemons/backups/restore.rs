@@ -22,14 +22,12 @@ use valkey::{
     limits::DATABASES_MAX,
     rdb::{Reader, Summary},
 };
-use workload::{
-    Backend as _, DataFile, Layout, Scratch, limits::FREE_SPACE_MARGIN_BYTES, machine::now,
-};
+use workload::{DataFile, Layout, Scratch, limits::FREE_SPACE_MARGIN_BYTES, machine::now};
 
 use super::{
     create,
     drill::{free_memory, with_server},
-    in_place, room,
+    fit, in_place,
     service::Worker,
 };
 
@@ -310,7 +308,7 @@ async fn replace(
     let target = DataClient::of_server(&primary);
     target.check_format(content).await?;
     let claim = InPlace::claim(&target, in_place).await?;
-    let room = room::assess(worker, &target, content, facts).await?;
+    let room = fit::assess(worker, &target, content, facts).await?;
     match room.way {
         Way::TooLarge => bail!(room.obstacle),
         Way::Beside if !in_place => {

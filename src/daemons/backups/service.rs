@@ -22,6 +22,7 @@ use crate::{
     },
 };
 use backup::{Catalog, Occasion, Store, StoreError};
+use valkey::Network;
 use valkey::{Credentials, Role, ServerClient, ServerInfo};
 use workload::{Layout, Service, Workload, machine::now};
 
@@ -61,7 +62,7 @@ async fn serve(path: &Path) -> anyhow::Result<()> {
     let _ = rustix::process::setpriority_process(None, BACKUP_NICENESS);
     let mut terminated = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let file = WatchFile::read(path).await?;
-    valkey::connect_from(&file.address);
+
     let workload = Workload::new(
         file.workload,
         Layout::new(&file.storage, &file.run),
@@ -103,11 +104,13 @@ impl Setup {
             credentials,
             ..
         } = WatchFile::read(path).await?;
-        let credentials = Credentials::from_secret(&credentials)?;
+        let network = (known.as_ref().filter(|it| it.address == address))
+            .map_or_else(|| Network::of_unit(&address), |it| it.credentials.network());
+        let credentials = Credentials::from_secret(&credentials)?.within(&network);
         let settings = Settings::read(workload)
             .await
             .context("there is no store")?;
-        units::trust(workload, &address).await;
+        units::trust(&network, workload, &address).await;
         match known.filter(|it| {
             it.address == address && it.credentials == credentials && it.settings == settings
         }) {

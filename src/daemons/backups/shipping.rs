@@ -221,7 +221,7 @@ impl Shipper<'_> {
         };
         let (asked, status) = (now(), server.log_status().await?);
         self.server = Some(server.clone());
-        self.note_lag(&status.info);
+        self.record_lag(&status.info);
         let is_primary = leads(&status.info);
         self.report(is_primary.then_some(lag_max));
         if !is_primary && self.shipments.is_empty() {
@@ -252,7 +252,7 @@ impl Shipper<'_> {
     }
 
     /// A replica notes when it receives a write. Until it has caught up, that says nothing about when it was made.
-    fn note_lag(&mut self, info: &ServerInfo) {
+    fn record_lag(&mut self, info: &ServerInfo) {
         let since = &mut self.worker.state.borrow_mut().timely_since;
         let is_behind = info.link.as_ref().is_some_and(|link| {
             !info.is_synced_replica() || link.last_io_s > Some(BACKUP_REPLICA_LAG_MAX.as_secs())
@@ -394,7 +394,7 @@ impl Shipper<'_> {
 }
 
 /// Repeats a request with the current credentials until it succeeds. The `Shipper` ends an upload that waits too long.
-async fn insist(
+async fn retry_upload(
     worker: &Worker,
     feed: &RefCell<Feed>,
     request: impl AsyncFn(&Store) -> Result<(), StoreError>,
@@ -432,7 +432,7 @@ async fn upload_all(worker: &Worker, feed: &RefCell<Feed>) -> anyhow::Result<()>
         .unwrap_or(log.started)
         .as_second();
     let mut add = async |log: &mut Log, part: Bytes| {
-        insist(worker, feed, async |store| {
+        retry_upload(worker, feed, async |store| {
             store.write(&log.part(log.parts), part.clone()).await
         })
         .await;
@@ -442,7 +442,7 @@ async fn upload_all(worker: &Worker, feed: &RefCell<Feed>) -> anyhow::Result<()>
         log.bytes += part.len() as u64;
     };
     let describe = async |log: &Log| {
-        insist(worker, feed, async |store| {
+        retry_upload(worker, feed, async |store| {
             store.describe(&log.name(), log).await
         })
         .await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::unit::limits::METRICS_SERIES_MAX;
-use valkey::{Role, ServerInfo, room::Connections};
+use valkey::{Role, ServerInfo, connection_limit::Connections};
 
 use super::{Facts, page::Page};
 

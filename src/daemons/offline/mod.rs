@@ -181,6 +181,7 @@ impl Known {
             app_credentials_generation: secret.number,
         };
         let mut ctx = Context::new(env, HookTools::new(), juju);
+        let secret = secret.within(&ctx.network);
         ctx.credentials = Some(secret.current.clone());
         ctx.workload = Some(workload);
         ctx.users_secret = Some(secret);

@@ -11,6 +11,7 @@ use std::path::Path;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use crate::unit::backoff::Backoff;
 use crate::{
     apply,
     daemons::offline,
@@ -37,7 +38,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
     let mut ctx = known.context(workload.clone())?;
     let deadline = Instant::now() + PRE_START_LIMIT;
     let mut last_reason = String::new();
-    let mut pause = POLL_MIN;
+    let mut backoff = Backoff::new(POLL_MIN, POLL_MAX);
     while Instant::now() < deadline {
         let observed = offline::observe_all(&mut ctx).await;
         if workload.take_permit() {
@@ -63,8 +64,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
             info!(reason = why, "Waiting");
             last_reason = why;
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(POLL_MAX);
+        sleep(backoff.pause()).await;
     }
     anyhow::bail!(
         "the server does not start: there was no decision within {} s: {last_reason}",

@@ -89,7 +89,7 @@ pub(super) async fn guard(
         match subscription.as_mut().map(Heartbeats::latest) {
             Some(Ok(text)) => {
                 if let Some(detection) = text.as_deref().and_then(Detection::read) {
-                    heartbeat.note(detection);
+                    heartbeat.observe(detection);
                     last.heartbeat = Some((now, detection.machine.max(heartbeat.minimum)));
                 }
             }

@@ -86,7 +86,7 @@ impl Heartbeat {
     }
 
     /// Records a heartbeat that was sent or received.
-    pub(super) fn note(&self, detection: Detection) {
+    pub(super) fn observe(&self, detection: Detection) {
         self.latest
             .send_if_modified(|known| known.replace(detection) != Some(detection));
     }
@@ -140,7 +140,7 @@ impl Heartbeat {
             machine: self.contact.borrow().detection(asked),
             server: self.of_server.get(),
         };
-        self.note(detection);
+        self.observe(detection);
         client.send_heartbeat(&detection.to_string()).await?;
         // Heartbeats that reach nobody count among the lost bytes of a stale primary, so it sends fewer.
         let limit = if self.is_lost() {

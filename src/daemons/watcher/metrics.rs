@@ -23,7 +23,7 @@ use crate::{
     },
 };
 use valkey::{Credentials, SentinelClient, ServerClient};
-use workload::{Backend as _, Workload, machine};
+use workload::{Workload, machine};
 
 use super::{
     http::{self, Pages, Reply},

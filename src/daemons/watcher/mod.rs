@@ -24,6 +24,7 @@
 //!
 //! A parent process starts the watcher again when it exits.
 
+mod connection_limit;
 mod drift;
 mod exits;
 mod fast_failover;
@@ -41,7 +42,6 @@ mod promotion;
 mod readiness;
 mod restoring;
 mod rollout;
-mod room;
 mod scripts;
 mod services;
 
@@ -59,6 +59,7 @@ use crate::{
     observe::sentinels,
     unit::{connections::endpoint, limits::WATCH_PERIOD, watch_file::WatchFile},
 };
+use valkey::Network;
 use valkey::{
     Credentials, InternalUser,
     events::{InstanceEvent, InstanceKind, SentinelEvent, SentinelEvents},
@@ -88,7 +89,7 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
 /// When the watcher's configuration cannot be read. Later failures are retried.
 pub async fn watch(file: &Path) -> anyhow::Result<()> {
     let file = WatchFile::read(file).await?;
-    valkey::connect_from(&file.address);
+
     let layout = Layout::new(&file.storage, &file.run);
     let workload = Workload::new(file.workload, layout, &file.unit);
     let waker = Waker::new(&file)?;
@@ -102,15 +103,17 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let credentials =
-        Credentials::from_secret(&file.credentials).context("cannot use the passwords")?;
+    let network = Network::of_unit(&file.address);
+    let credentials = Credentials::from_secret(&file.credentials)
+        .context("cannot use the passwords")?
+        .within(&network);
     let switched = Notify::new();
     let replaced = Notify::new();
     let changed = Notify::new();
     let outage = promotion::Outage::default();
     let heartbeat = heartbeat::Heartbeat::new(file.detection.unwrap_or(DETECTION_DEFAULT));
     let server = LocalServer::new(&workload, &file.address, &credentials);
-    units::trust(&workload, &file.address).await;
+    units::trust(&network, &workload, &file.address).await;
     info!(unit = file.unit, "Watching");
     tokio::select! {
         biased;
@@ -136,8 +139,8 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(flow_control::guard(server.news())) => {}
         () = scripts::guard(server.news()) => {}
         () = Box::pin(restoring::guard(&workload, server.news(), &waker)) => {}
-        () = room::guard(Service::Server, &file.address, &credentials, &waker) => {}
-        () = room::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
+        () = connection_limit::guard(Service::Server, &file.address, &credentials, &waker) => {}
+        () = connection_limit::guard(Service::Sentinel, &file.address, &credentials, &waker) => {}
         () = metrics::serve(&file, &workload, &credentials) => {}
         () = Box::pin(promotion::measure(&workload, &file.address, &credentials, server.news(), &outage)) => {}
         () = supervise::orphaned() => warn!("The parent process is gone"),
@@ -171,12 +174,24 @@ async fn announcements(
                     waker.wake("Sentinel is back");
                 }
                 while let Some(event) = events.next().await {
-                    outage.note(&event, address);
+                    outage.observe(&event, address);
                     if let SentinelEvent::SwitchPrimary { to, .. } = &event {
-                        units::stop_misled_sentinel(workload, address, to.host()).await;
+                        units::stop_misled_sentinel(
+                            &credentials.network(),
+                            workload,
+                            address,
+                            to.host(),
+                        )
+                        .await;
                     }
                     if let Some(host) = introduced(&event)
-                        && units::note_unknown_peer(workload, address, host).await
+                        && units::record_unknown_peer(
+                            &credentials.network(),
+                            workload,
+                            address,
+                            host,
+                        )
+                        .await
                     {
                         waker.wake("Sentinel has learned of a host that is not a unit");
                     }
@@ -263,7 +278,7 @@ async fn check_every_second(
     let mut before = None;
     loop {
         clock.tick().await;
-        units::trust(workload, address).await;
+        units::trust(&credentials.network(), workload, address).await;
         let pending = schedule.check(workload).await;
         if pending == Pending::Due {
             waker.wake(wake::DUE);

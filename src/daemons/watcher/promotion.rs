@@ -26,7 +26,7 @@ pub(super) struct Outage(Cell<Option<Duration>>);
 
 impl Outage {
     /// Follows an announcement of the Sentinel at `address`.
-    pub(super) fn note(&self, event: &SentinelEvent, address: &str) {
+    pub(super) fn observe(&self, event: &SentinelEvent, address: &str) {
         match event {
             SentinelEvent::Instance {
                 what,

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, future::pending, time::Duration};
 use tokio::{sync::Notify, time::sleep};
 use tracing::warn;
 
+use crate::unit::backoff::Backoff;
 use crate::{
     pods::{services::label, standing::server_info},
     unit::{connections::sentinel_client, limits::SERVICES_PERIOD, watch_file::WatchFile},
@@ -38,7 +39,8 @@ pub(super) async fn guard(
     let Some(access) = &file.kubernetes else {
         return pending().await;
     };
-    let mut pause = RETRY;
+    let mut backoff = Backoff::new(RETRY, SERVICES_PERIOD / 2);
+    let mut pause = backoff.pause();
     let (mut logged, mut stage) = (None, None);
     loop {
         let announced = tokio::select! {
@@ -53,9 +55,9 @@ pub(super) async fn guard(
             SERVICES_PERIOD
         } else if pause >= SERVICES_PERIOD {
             // The last update succeeded, or Sentinel announced a change.
-            RETRY
+            backoff.restart()
         } else {
-            (pause * 2).min(SERVICES_PERIOD / 2)
+            backoff.pause()
         };
         if logged != problem {
             if let Some(problem) = &problem {

@@ -33,7 +33,7 @@ pub fn debug_log(model: &Model, given: &DebugLog) -> Done {
     }
     let mut filter = Filter::new(given)?;
     let path = model.state().join("debug.log");
-    let mut reader = Reader {
+    let mut reader = LogTail {
         file: None,
         inode: 0,
         rest: String::new(),
@@ -120,13 +120,13 @@ impl Filter {
 }
 
 /// Reads new lines from a growing file that may be rotated.
-struct Reader {
+struct LogTail {
     file: Option<File>,
     inode: u64,
     rest: String,
 }
 
-impl Reader {
+impl LogTail {
     fn read(&mut self, path: &Path) -> Result<Vec<String>> {
         let wrong = || format!("cannot read {}", path.display());
         let mut lines = self.drain().with_context(wrong)?;
@@ -207,7 +207,7 @@ mod tests {
     fn a_reader_follows_a_file_that_is_set_aside() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("debug.log");
-        let mut reader = Reader {
+        let mut reader = LogTail {
             file: None,
             inode: 0,
             rest: String::new(),

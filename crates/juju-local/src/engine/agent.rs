@@ -15,6 +15,7 @@ use super::hooks::{finish, run_hook};
 use super::model::{Life, Machine, Status};
 use super::resolver::{self, Flight, Hook, Kind, Next, Step};
 use super::state::{Engine, State, settings_hash};
+use super::{log, subordinates};
 
 /// Starts the agents of all units that have none.
 pub fn start_all(engine: &Arc<Engine>, state: &mut State) {
@@ -93,7 +94,7 @@ fn live(engine: &Arc<Engine>, name: &str) {
             next => {
                 drop(state);
                 step(engine, name, next);
-                super::reboot::note_workload(engine, name);
+                super::reboot::record_workload(engine, name);
             }
         }
     }
@@ -159,6 +160,9 @@ fn step(engine: &Arc<Engine>, name: &str, next: Next) {
         Next::EnterScope(relation) => {
             let mut state = engine.lock();
             state.enter_scope(name, relation);
+            if let Err(error) = subordinates::add(&mut state.model, relation, name) {
+                log::note(&format!("cannot add a subordinate unit to {name}: {error}"));
+            }
             engine.save(&state);
         }
         Next::LeaveScope(relation) => {

@@ -8,7 +8,8 @@ use crate::limits::TICK;
 
 use super::model::{Lease, Life, Machine, Model, later};
 use super::other_models::OtherModels;
-use super::state::{Engine, random};
+use super::random::random;
+use super::state::Engine;
 
 /// Runs until the engine ends.
 pub fn run(engine: &Arc<Engine>) {

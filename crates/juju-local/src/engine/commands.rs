@@ -10,8 +10,9 @@ use super::context::Context;
 use super::hooks::overtake;
 use super::model::{Model, Status};
 use super::processes;
+use super::random::random_hex;
 use super::run::{self, Entry};
-use super::state::{Engine, State, random_hex};
+use super::state::{Engine, State};
 
 /// Runs a task: an action of the charm, or a shell command that came as a task.
 pub fn run_action(engine: &Arc<Engine>, name: &str, task: u64) {
@@ -69,7 +70,7 @@ pub fn run_action(engine: &Arc<Engine>, name: &str, task: u64) {
         let Some(running) = running else {
             return Ok(None);
         };
-        note_task(engine, name, task, running.pid(), boot);
+        record_task(engine, name, task, running.pid(), boot);
         running.wait().map(Some)
     });
     let mut state = engine.lock();
@@ -122,7 +123,7 @@ fn start_action(
 }
 
 /// Records a task's process, so that the task can be cancelled, even by a later engine.
-fn note_task(engine: &Engine, name: &str, task: u64, pid: u32, boot: u64) {
+fn record_task(engine: &Engine, name: &str, task: u64, pid: u32, boot: u64) {
     let mut state = engine.lock();
     if let (Some(task), Some(since)) = (state.model.tasks.get_mut(&task), processes::started(pid)) {
         task.process = Some((pid, since));

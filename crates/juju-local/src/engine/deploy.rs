@@ -39,7 +39,7 @@ pub fn deploy(engine: &Arc<Engine>, wanted: &Deploy) -> Result<Response, String>
         .paths
         .root
         .join("charms")
-        .join(format!("staging-{}", super::state::random_hex(8)));
+        .join(format!("staging-{}", super::random::random_hex(8)));
     let result =
         stage(&staging, &wanted.path).and_then(|charm| adopt(engine, wanted, charm, &staging));
     let _ = std::fs::remove_dir_all(&staging);
@@ -109,7 +109,7 @@ fn adopt(
         ));
     }
     super::spaces::check(&state.model, &charm, &wanted.bindings)?;
-    let resources = keep_resources(engine, &name, &charm, &wanted.resources)?;
+    let resources = store_resources(engine, &name, &charm, &wanted.resources)?;
     let place = engine.paths.charm(&name, 0);
     let _ = std::fs::remove_dir_all(&place);
     std::fs::rename(staging, &place).map_err(|error| format!("cannot store the charm: {error}"))?;
@@ -397,7 +397,7 @@ pub fn refresh(
         .paths
         .root
         .join("charms")
-        .join(format!("staging-{}", super::state::random_hex(8)));
+        .join(format!("staging-{}", super::random::random_hex(8)));
     let staged = match path {
         Some(path) => stage(&staging, path),
         None => charm::copy_stored(&engine.paths.charm(name, current), &staging)
@@ -417,7 +417,7 @@ pub fn refresh(
         let mut config = app.config.clone();
         config.retain(|option, _| charm.config.options.contains_key(option));
         let mut kept = app.resources.clone();
-        kept.extend(keep_resources(engine, name, &charm, resources)?);
+        kept.extend(store_resources(engine, name, &charm, resources)?);
         let new_peers: Vec<Endpoint> = charm
             .metadata
             .endpoints
@@ -466,7 +466,7 @@ pub fn refresh(
 /// # Errors
 ///
 /// If the charm has no such resource, or the file cannot be copied.
-fn keep_resources(
+fn store_resources(
     engine: &Engine,
     application: &str,
     charm: &charm::Charm,

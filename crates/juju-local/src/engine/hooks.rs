@@ -10,10 +10,11 @@ use super::commit;
 use super::context::Context;
 use super::model::{Life, Machine, Status, Unit, later};
 use super::processes;
+use super::random::random_hex;
 use super::resolver::{self, Flight, Hook, Kind, Step};
 use super::run::{self, Ended, Entry};
 use super::secrets::rotation_seconds;
-use super::state::{Engine, State, random_hex, settings_hash};
+use super::state::{Engine, State, settings_hash};
 
 /// Runs a hook from its beginning to its commit.
 pub fn run_hook(engine: &Arc<Engine>, name: &str, hook: &Hook) {
@@ -174,12 +175,12 @@ fn execute(
         Entry::Missing => return Ok(None),
     };
     let running = run::start(engine, &program, &[], environment, name, logger, None)?;
-    note_process(engine, name, running.pid(), boot);
+    record_process(engine, name, running.pid(), boot);
     running.wait().map(Some)
 }
 
 /// Records a hook's process, so that a later engine can find it.
-fn note_process(engine: &Engine, name: &str, pid: u32, boot: u64) {
+fn record_process(engine: &Engine, name: &str, pid: u32, boot: u64) {
     let mut state = engine.lock();
     let started = processes::started(pid);
     let Some(unit) = state.model.units.get_mut(name) else {

@@ -2,7 +2,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `model` | the controller's state, saved in one file |
+//! | `model`, with `life`, `committed` and `secret` | the controller's state, saved in one file |
 //! | `state` | the model together with the state that exists only in memory |
 //! | `agent` | one thread per unit, which runs hooks and commands |
 //! | `resolver` | decides a unit's next operation; pure |
@@ -27,6 +27,7 @@ mod agent;
 mod clock;
 mod commands;
 mod commit;
+mod committed;
 mod context;
 mod deploy;
 mod driver;
@@ -36,6 +37,7 @@ mod history;
 mod home;
 mod hook;
 mod hooks;
+mod life;
 pub mod link;
 mod log;
 mod model;
@@ -45,6 +47,7 @@ mod other_models;
 mod paths;
 pub mod pods;
 mod processes;
+mod random;
 mod reboot;
 mod relations;
 mod remote;
@@ -53,6 +56,7 @@ mod requests;
 mod resolver;
 mod run;
 mod scheduling;
+mod secret;
 mod secret_uri;
 mod secrets;
 mod spaces;
@@ -103,7 +107,7 @@ pub fn run(root: &Path) -> Result<()> {
     let (model, _network) = open(&paths)?;
     let program = std::env::current_exe().context("cannot find the own program")?;
     // Even on a full disk the engine has to start, so that it can destroy the model.
-    let program = paths.keep_program(&program).unwrap_or_else(|error| {
+    let program = paths.store_program(&program).unwrap_or_else(|error| {
         log::note(&format!("{error:#}"));
         program
     });
@@ -157,7 +161,7 @@ fn open(paths: &Paths) -> Result<(Model, Option<std::net::TcpListener>)> {
         );
     }
     let (network, listener) = network::reserve(&paths.root)?;
-    let hex = state::random_hex(32);
+    let hex = random::random_hex(32);
     let part = |from: usize, to: usize| hex.get(from..to).unwrap_or_default().to_owned();
     let uuid = format!(
         "{}-{}-4{}-8{}-{}",
@@ -173,7 +177,7 @@ fn open(paths: &Paths) -> Result<(Model, Option<std::net::TcpListener>)> {
         .and_then(|name| name.to_str())
         .unwrap_or("default");
     let mut model = Model::new(name, &uuid, network);
-    model.settings.seed = state::random();
+    model.settings.seed = random::random();
     paths.save(&model)?;
     Ok((model, Some(listener)))
 }

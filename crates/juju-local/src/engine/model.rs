@@ -11,9 +11,10 @@ use sha2::{Digest, Sha256};
 
 use crate::charm::Charm;
 
+use super::committed::{Local, RemoteRelation, Resolution};
+pub use super::life::Life;
 use super::remote::{Offer, Remote, Saas};
-use super::resolver::{Local, RemoteRelation};
-use super::secrets::Secret;
+use super::secret::Secret;
 
 /// Key and value of a databag, of a secret, of the charm's state.
 pub type Map = BTreeMap<String, String>;
@@ -51,31 +52,6 @@ impl Variant {
     #[must_use]
     pub fn version(self) -> &'static str {
         if self.is_four() { "4.0.15" } else { "3.6.28" }
-    }
-}
-
-/// The life of an object: Alive, Dying, Dead. It never goes back.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Life {
-    /// Exists.
-    #[default]
-    Alive,
-    /// Is being removed.
-    Dying,
-    /// Its agent has finished the removal.
-    Dead,
-}
-
-impl Life {
-    /// Returns the word for status documents: empty when alive.
-    #[must_use]
-    pub fn word(self) -> String {
-        match self {
-            Self::Alive => String::new(),
-            Self::Dying => "dying".to_owned(),
-            Self::Dead => "dead".to_owned(),
-        }
     }
 }
 
@@ -395,7 +371,7 @@ pub struct Unit {
     /// What its agent has committed.
     pub local: Local,
     /// What the user wants done with the failed hook.
-    pub resolution: Option<super::resolver::Resolution>,
+    pub resolution: Option<Resolution>,
     /// The options that its agent knows, if they differ from the current ones.
     #[serde(default)]
     pub told: Told,
@@ -663,7 +639,7 @@ impl Model {
     /// Returns a unit's address in the space of an endpoint.
     #[must_use]
     pub fn bind_address(&self, unit: &Unit, endpoint: &str) -> Ipv4Addr {
-        super::spaces::address(self, unit, endpoint).unwrap_or_else(|| self.address(unit))
+        bound_address(self, unit, endpoint).unwrap_or_else(|| self.address(unit))
     }
 
     /// Returns the address at which others reach a unit's endpoint.
@@ -886,4 +862,31 @@ pub fn later(from: Timestamp, seconds: f64) -> Timestamp {
     let span =
         std::time::Duration::try_from_secs_f64(seconds.clamp(0.0, 1.0e9)).unwrap_or_default();
     from.checked_add(span).unwrap_or(Timestamp::MAX)
+}
+
+/// The space of the model's own network.
+pub const DEFAULT_SPACE: &str = "alpha";
+
+/// Returns the space of an endpoint. The endpoint without a name stands for the application's default.
+#[must_use]
+pub fn space_of<'a>(application: &'a Application, endpoint: &str) -> &'a str {
+    let bindings = &application.bindings;
+    bindings
+        .get(endpoint)
+        .or_else(|| bindings.get(""))
+        .map_or(DEFAULT_SPACE, String::as_str)
+}
+
+/// Returns the address of a unit's endpoint, unless it is the unit's usual one.
+#[must_use]
+fn bound_address(model: &Model, unit: &Unit, endpoint: &str) -> Option<Ipv4Addr> {
+    let application = model.applications.get(&unit.application)?;
+    let [second, third] = *model.spaces.get(space_of(application, endpoint))?;
+    (!model.settings.has_machines()).then(|| Ipv4Addr::new(127, second, third, unit.host))
+}
+
+/// Returns the subordinate units of a principal one.
+pub fn subordinates_of<'a>(model: &'a Model, principal: &str) -> impl Iterator<Item = &'a Unit> {
+    let units = model.units.values();
+    units.filter(move |unit| unit.principal.as_deref() == Some(principal))
 }

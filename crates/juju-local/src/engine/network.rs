@@ -25,7 +25,7 @@ fn table(address: Ipv4Addr) -> String {
 /// If no free network is found.
 pub fn reserve(state: &Path) -> Result<([u8; 2], TcpListener)> {
     reserve_from(state, || {
-        let [second, third, ..] = super::state::random().to_le_bytes();
+        let [second, third, ..] = super::random::random().to_le_bytes();
         // Other programs of the machine use 127.0.x.x.
         [second.max(1), third]
     })

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
-use super::model::{Map, Model, tag};
+use super::model::{Map, Model, Storage, tag};
 
 /// The state directory of one model.
 #[derive(Debug, Clone)]
@@ -93,7 +93,7 @@ impl Paths {
     /// # Errors
     ///
     /// If it can neither be linked nor copied.
-    pub fn keep_program(&self, program: &Path) -> Result<PathBuf> {
+    pub fn store_program(&self, program: &Path) -> Result<PathBuf> {
         let tools = self.root.join("tools");
         let (kept, fresh) = (tools.join("juju-local"), tools.join("juju-local.new"));
         let _ = fs::remove_file(&fresh);
@@ -229,4 +229,21 @@ pub fn make_private(path: &Path) -> Result<()> {
     fs::create_dir_all(path).with_context(|| format!("cannot make {}", path.display()))?;
     fs::set_permissions(path, Permissions::from_mode(0o700))
         .with_context(|| format!("cannot restrict {}", path.display()))
+}
+
+/// Returns the path at which a charm finds a storage instance.
+///
+/// Without pods this is the instance's directory on this machine, so that units do not share a path.
+#[must_use]
+pub fn storage_location(model: &Model, paths: &Paths, storage: &Storage) -> PathBuf {
+    if !model.settings.has_pods() {
+        return paths.storage(&storage.id);
+    }
+    let application = model.applications.get(&storage.application);
+    let spec = application.and_then(|app| app.charm.metadata.storage.get(&storage.name));
+    match spec.and_then(|spec| spec.location.as_ref().map(|at| (at, spec.multiple))) {
+        Some((location, false)) => PathBuf::from(location),
+        Some((location, true)) => Path::new(location).join(&storage.id),
+        None => Path::new("/var/lib/juju/storage").join(&storage.id),
+    }
 }

@@ -18,7 +18,7 @@ fn host_boot() -> String {
 }
 
 /// Records one of the processes that a unit's charm has left running, if there is any.
-pub fn note_workload(engine: &Engine, name: &str) {
+pub fn record_workload(engine: &Engine, name: &str) {
     let (marks, known) = {
         let model = &engine.lock().model;
         match model.units.get(name) {

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use jiff::Timestamp;
 
 use super::home::Home;
-use super::model::{Life, Model, application_of, later};
+use super::model::{Life, Model, Relation, Unit, application_of, later};
 use super::processes::{self, Marks};
 use super::secrets::Owner;
 use super::state::{Engine, State};
-use super::subordinates;
 
 /// Marks a unit as no longer wanted.
 pub fn destroy_unit(
@@ -130,7 +129,7 @@ fn cascade(model: &mut Model, now: Timestamp) -> bool {
     let alone: Vec<String> = model
         .units
         .values()
-        .filter(|unit| unit.life == Life::Alive && !subordinates::may_stay(model, unit))
+        .filter(|unit| unit.life == Life::Alive && !may_stay(model, unit))
         .map(|unit| unit.name.clone())
         .collect();
     let mut changed = !alone.is_empty();
@@ -405,4 +404,21 @@ fn forget_secrets(state: &mut State, owner: &Owner) {
         .model
         .secrets
         .retain(|_, secret| secret.owner != *owner);
+}
+
+/// Returns whether a unit may stay. A subordinate one needs its principal, and a relation with it.
+fn may_stay(model: &Model, unit: &Unit) -> bool {
+    let Some(principal) = &unit.principal else {
+        return true;
+    };
+    let relates = |relation: &Relation, principal: &Unit| {
+        let both = [&unit.application, &principal.application];
+        relation.container
+            && relation.life == Life::Alive
+            && both.iter().all(|name| relation.own(name).is_some())
+    };
+    model.units.get(principal).is_some_and(|principal| {
+        let mut relations = model.relations.values();
+        principal.life == Life::Alive && relations.any(|relation| relates(relation, principal))
+    })
 }

@@ -14,10 +14,11 @@ use super::deploy;
 use super::find;
 use super::home::Home;
 use super::model::{Life, Machine, Model, Unit};
+use super::random::random;
 use super::relations::{integrate, remove_relation};
 use super::resolver::{Resolution, Step};
 use super::scheduling::{cancel, exec, expand, operations, run, some_tasks};
-use super::state::{Engine, State, random};
+use super::state::{Engine, State};
 use super::storage::{attach, detach, make_storage, remove_storage, wanted_storage};
 use super::{handles, offers, removal, spaces, status, user_secrets};
 

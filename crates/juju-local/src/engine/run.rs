@@ -328,7 +328,7 @@ fn about(model: &Model, context: &Context, paths: &Paths, set: &mut impl FnMut(&
             set("JUJU_STORAGE_ID", &storage.id);
             set(
                 "JUJU_STORAGE_LOCATION",
-                &super::pods::storage_location(model, paths, storage)
+                &super::paths::storage_location(model, paths, storage)
                     .display()
                     .to_string(),
             );

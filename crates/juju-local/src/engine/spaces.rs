@@ -4,31 +4,10 @@
 
 use std::net::Ipv4Addr;
 
-use super::model::{Application, Map, Model, Unit};
+use super::model::{DEFAULT_SPACE, Map, Model, Unit};
 use super::state::{Engine, State};
 use super::{find, network};
 use crate::api::Response;
-
-/// The space of the model's own network.
-const DEFAULT: &str = "alpha";
-
-/// Returns the space of an endpoint. The endpoint without a name stands for the application's default.
-#[must_use]
-pub fn of<'a>(application: &'a Application, endpoint: &str) -> &'a str {
-    let bindings = &application.bindings;
-    bindings
-        .get(endpoint)
-        .or_else(|| bindings.get(""))
-        .map_or(DEFAULT, String::as_str)
-}
-
-/// Returns the address of a unit's endpoint, unless it is the unit's usual one.
-#[must_use]
-pub fn address(model: &Model, unit: &Unit, endpoint: &str) -> Option<Ipv4Addr> {
-    let application = model.applications.get(&unit.application)?;
-    let [second, third] = *model.spaces.get(of(application, endpoint))?;
-    (!model.settings.has_machines()).then(|| Ipv4Addr::new(127, second, third, unit.host))
-}
 
 /// Returns a unit's addresses in all spaces.
 #[must_use]
@@ -47,7 +26,7 @@ pub fn list(model: &Model) -> Response {
     let subnet = |[second, third]: [u8; 2]| {
         (!model.settings.has_machines()).then(|| format!("127.{second}.{third}.0/24"))
     };
-    let mut all = vec![(DEFAULT.to_owned(), subnet(model.network))];
+    let mut all = vec![(DEFAULT_SPACE.to_owned(), subnet(model.network))];
     all.extend(
         model
             .spaces
@@ -74,7 +53,7 @@ pub fn add(engine: &Engine, state: &mut State, name: &str) -> Result<Response, S
     if !name.split('-').all(is_word) {
         return refuse("use lower-case letters and digits, with hyphens between them");
     }
-    if name == DEFAULT || model.spaces.contains_key(name) {
+    if name == DEFAULT_SPACE || model.spaces.contains_key(name) {
         return refuse("it exists already");
     }
     if model.settings.has_machines() {
@@ -108,7 +87,7 @@ pub fn check(model: &Model, charm: &crate::charm::Charm, bindings: &Map) -> Resu
                 "cannot bind {endpoint:?}: the charm has no such endpoint; see its metadata.yaml"
             ));
         }
-        if space != DEFAULT && !model.spaces.contains_key(space) {
+        if space != DEFAULT_SPACE && !model.spaces.contains_key(space) {
             return Err(format!(
                 "cannot bind to space {space:?}: it does not exist; run `juju-local add-space {space}`"
             ));

@@ -18,10 +18,11 @@ use super::history::History;
 use super::log::{self, Log};
 use super::model::{Life, Map, Model, Variant};
 use super::paths::Paths;
-use super::pods::Cluster;
+use super::random::{mix, random};
+
+use super::model::subordinates_of;
 use super::resolver::{self, Hook, Next, Remote};
 use super::secrets::{self, hex};
-use super::subordinates;
 
 /// The engine.
 pub struct Engine {
@@ -33,8 +34,8 @@ pub struct Engine {
     pub log: Log,
     /// The past statuses of units.
     pub history: History,
-    /// What all pods share.
-    pub cluster: Mutex<Cluster>,
+    /// Whether the bridge and the resolver of the pods are there.
+    pub cluster: Mutex<bool>,
     /// Whether the last attempt to save the model has failed.
     unsaved: AtomicBool,
     /// Memory.
@@ -188,7 +189,7 @@ impl State {
         match self.model.units.get(name) {
             Some(unit) => match resolver::next(&unit.local, &remote) {
                 // A principal unit waits for its subordinate ones.
-                Next::Die if subordinates::of(&self.model, name).next().is_some() => Next::Stuck,
+                Next::Die if subordinates_of(&self.model, name).next().is_some() => Next::Stuck,
                 next => next,
             },
             None => Next::Idle,
@@ -292,9 +293,6 @@ impl State {
         if let Some(unit) = self.model.units.get_mut(name) {
             unit.local.relations.entry(relation).or_default();
         }
-        if let Err(error) = subordinates::add(&mut self.model, relation, name) {
-            log::note(&format!("cannot add a subordinate unit to {name}: {error}"));
-        }
     }
 
     /// Records the address of a unit's machine. Other units see it in the databags.
@@ -377,30 +375,4 @@ pub fn settings_hash(model: &Model, name: &str) -> String {
         digest.update(format!("{endpoint}={space} "));
     }
     hex(&digest.finalize())
-}
-
-/// Returns a random number.
-#[must_use]
-pub fn random() -> u64 {
-    getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()))
-}
-
-/// Mixes the bits of a number (the finaliser of splitmix64).
-#[must_use]
-pub fn mix(number: u64) -> u64 {
-    let mut mixed = number.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^ (mixed >> 31)
-}
-
-/// Returns random lower-case hexadecimal digits.
-#[must_use]
-pub fn random_hex(digits: usize) -> String {
-    let mut text = String::new();
-    while text.len() < digits {
-        text.push_str(&hex(&random().to_le_bytes()));
-    }
-    text.truncate(digits);
-    text
 }

@@ -13,10 +13,10 @@ use crate::report::{
     SaasReport, StatusReport, StatusText, StorageInstanceReport, StorageReport, UnitReport,
 };
 
+use super::model::subordinates_of;
 use super::model::{Application, Life, Machine, Model, Relation, Status, Unit, application_of};
 use super::paths::Paths;
 use super::remote::{Offer, Saas};
-use super::subordinates;
 
 /// Words of statuses from worst to best, for an application whose leader sets none.
 const SEVERITY: [&str; 8] = [
@@ -269,7 +269,7 @@ fn application(model: &Model, name: &str, app: &Application) -> ApplicationRepor
         },
         version: app.version.clone(),
         endpoint_bindings: endpoints
-            .map(|name| (name.clone(), super::spaces::of(app, &name).to_owned()))
+            .map(|name| (name.clone(), super::model::space_of(app, &name).to_owned()))
             .collect(),
     }
 }
@@ -385,7 +385,7 @@ fn unit(model: &Model, unit: &Unit) -> UnitReport {
         },
         open_ports: ports(unit),
         public_address: model.shown_address(unit),
-        subordinates: subordinates::of(model, &unit.name)
+        subordinates: subordinates_of(model, &unit.name)
             .map(|one| (one.name.clone(), self::unit(model, one)))
             .collect(),
     }
@@ -410,7 +410,7 @@ fn storage(model: &Model, paths: &Paths) -> StorageReport {
                 at.unit.clone(),
                 AttachmentReport {
                     machine: unit.machine.to_string(),
-                    location: super::pods::storage_location(model, paths, one)
+                    location: super::paths::storage_location(model, paths, one)
                         .display()
                         .to_string(),
                     life: if dying {

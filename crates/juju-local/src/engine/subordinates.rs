@@ -1,7 +1,7 @@
 //! Units of subordinate charms: each runs on the machine of a principal unit, and is removed with it.
 
 use super::deploy::add_unit;
-use super::model::{Life, Model, Relation, Unit};
+use super::model::{Life, Model, subordinates_of};
 
 /// Adds the subordinate unit that a relation needs on the machine of `principal`, unless it is there.
 ///
@@ -23,33 +23,9 @@ pub fn add(model: &mut Model, relation: u64, principal: &str) -> Result<(), Stri
         let found = model.applications.get(name);
         found.is_some_and(|app| app.charm.metadata.subordinate && app.life == Life::Alive)
     };
-    let is_there = of(model, principal).any(|unit| unit.application == application);
+    let is_there = subordinates_of(model, principal).any(|unit| unit.application == application);
     if unit.principal.is_some() || is_there || !is_subordinate(&application) {
         return Ok(());
     }
     add_unit(model, &application, &[], Some(principal)).map(drop)
-}
-
-/// Returns the subordinate units of a principal one.
-pub fn of<'a>(model: &'a Model, principal: &str) -> impl Iterator<Item = &'a Unit> {
-    let units = model.units.values();
-    units.filter(move |unit| unit.principal.as_deref() == Some(principal))
-}
-
-/// Returns whether a unit may stay. A subordinate one needs its principal, and a relation with it.
-#[must_use]
-pub fn may_stay(model: &Model, unit: &Unit) -> bool {
-    let Some(principal) = &unit.principal else {
-        return true;
-    };
-    let relates = |relation: &Relation, principal: &Unit| {
-        let both = [&unit.application, &principal.application];
-        relation.container
-            && relation.life == Life::Alive
-            && both.iter().all(|name| relation.own(name).is_some())
-    };
-    model.units.get(principal).is_some_and(|principal| {
-        let mut relations = model.relations.values();
-        principal.life == Life::Alive && relations.any(|relation| relates(relation, principal))
-    })
 }

@@ -7,7 +7,7 @@ use super::{member, sentinel, start};
 use crate::{
     Plan,
     facts::Consensus,
-    locks,
+    locking,
     names::UnitName,
     numbers::{majority, min_replicas_to_write, sentinel_quorum},
     observation::{Lease, Monitor, Observation, Process, Role, Server},
@@ -68,7 +68,10 @@ pub(super) fn keep_until_copied(seen: &Observation, joining: &UnitName) -> Plan 
         };
     }
     if seen.lease == Lease::Mine {
-        return Plan::act(locks::release_lease(seen), "a joining unit needs the lease");
+        return Plan::act(
+            locking::release_lease(seen),
+            "a joining unit needs the lease",
+        );
     }
     // A unit can join only while there is an active primary.
     if let Some(server) = seen.server(&seen.me)
@@ -126,7 +129,7 @@ fn finish(seen: &Observation) -> Plan {
         UnitState::Detached
     };
     let mut steps = vec![Step::SetState(state)];
-    steps.extend(locks::release(seen));
+    steps.extend(locking::release(seen));
     Plan::act(steps, "this unit has left")
 }
 
@@ -152,7 +155,7 @@ fn await_successor(seen: &Observation) -> Option<Plan> {
     let reason = Reason::LastCopy(format!(
         "no remaining unit has all the data ({why}); bring one in sync, or use --force and lose the data that only this unit has"
     ));
-    Some(locks::wait_without_lease(seen, reason))
+    Some(locking::wait_without_lease(seen, reason))
 }
 
 /// Returns a plan to get the membership lease, or to wait for it.
@@ -161,7 +164,7 @@ fn await_successor(seen: &Observation) -> Option<Plan> {
 /// while another unit joins.
 fn await_lease(seen: &Observation) -> Option<Plan> {
     if seen.lease != Lease::Unknown {
-        return locks::acquire_lease(seen);
+        return locking::acquire_lease(seen);
     }
     // The primary may be a unit whose address this hook does not know; the next hook reads it.
     if seen.may_have_unknown_unit() {
@@ -395,7 +398,7 @@ fn prune_entries(
             .is_followed_soon(remaining)
             .then_some(Plan::Poll(reason));
     }
-    let mut steps = locks::take_lease(seen);
+    let mut steps = locking::take_lease(seen);
     steps.push(Step::Prune {
         remaining: remaining.to_vec(),
     });

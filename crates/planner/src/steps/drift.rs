@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{restart, sentinel};
 use crate::{
-    Plan, fence, locks,
+    Plan, fence, locking,
     names::UnitName,
     numbers::{min_replicas_to_write, sentinel_quorum},
     observation::{Known, Monitor, Observation, Role, Server, Unit},
@@ -43,7 +43,7 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
         .or_else(|| announce_sentinel(seen))
         .or_else(|| prune_departed(seen))
         .or_else(|| {
-            let steps = locks::release(seen);
+            let steps = locking::release(seen);
             let why = "the lock and the lease are not needed anymore";
             (!steps.is_empty()).then(|| Plan::act(steps, why))
         })
@@ -146,7 +146,7 @@ fn prune_departed(seen: &Observation) -> Option<Plan> {
             hosts.join(", ")
         ))));
     }
-    match locks::acquire_lease(seen) {
+    match locking::acquire_lease(seen) {
         None => {}
         // Nothing is urgent about it: a later hook prunes.
         Some(Plan::Poll(reason)) => return Some(Plan::Wait(reason)),
@@ -162,7 +162,7 @@ fn prune_departed(seen: &Observation) -> Option<Plan> {
             quorum,
         },
     ];
-    steps.extend(locks::release_lease(seen));
+    steps.extend(locking::release_lease(seen));
     Some(Plan::act(steps, "prune departed members"))
 }
 

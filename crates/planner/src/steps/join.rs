@@ -4,7 +4,7 @@ use super::{member, sentinel, start};
 use crate::{
     Plan,
     facts::Consensus,
-    locks,
+    locking,
     names::UnitName,
     numbers::{min_replicas_to_write, sentinel_quorum},
     observation::{Observation, Process, Role, Server},
@@ -47,9 +47,9 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
         Some((primary, host))
     }) else {
         if start::delays_bootstrap(seen) {
-            return locks::wait_without_locks(seen, Reason::NoPrimary);
+            return locking::wait_without_locks(seen, Reason::NoPrimary);
         }
-        return locks::acquire_lease(seen).unwrap_or(Plan::Poll(Reason::NoPrimary));
+        return locking::acquire_lease(seen).unwrap_or(Plan::Poll(Reason::NoPrimary));
     };
     if *of != host {
         return Plan::act(vec![Step::Follow { primary: host }], "the primary changed");
@@ -62,7 +62,7 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
         return member::await_sync(seen, reason);
     }
     // From here on, this unit changes the set of members; everything slow is done.
-    if let Some(wait) = locks::acquire_lease(seen) {
+    if let Some(wait) = locking::acquire_lease(seen) {
         return wait;
     }
     let mut steps = Vec::new();
@@ -134,7 +134,7 @@ fn first_member(seen: &Observation, why: &str) -> Plan {
         Step::SetState(UnitState::Member),
         Step::RecordPosition,
     ]);
-    steps.extend(locks::release(seen));
+    steps.extend(locking::release(seen));
     Plan::act(steps, why)
 }
 
@@ -158,7 +158,7 @@ fn become_member(seen: &Observation, why: &str) -> Plan {
         Step::SetState(UnitState::Member),
         Step::RecordPosition,
     ];
-    steps.extend(locks::release(seen));
+    steps.extend(locking::release(seen));
     Plan::act(steps, why)
 }
 

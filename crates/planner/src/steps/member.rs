@@ -4,7 +4,7 @@ use super::{drift, restart, sentinel};
 use crate::{
     Plan,
     facts::Consensus,
-    locks,
+    locking,
     names::UnitName,
     observation::{Observation, Process, Role, Server},
     reason::Reason,
@@ -22,7 +22,7 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
 /// Plans how this unit gets its role, and helps the others to a primary; `None` if there is one and this unit is or
 /// follows it.
 pub(super) fn take_role(seen: &Observation, server: &Server) -> Option<Plan> {
-    if let Some(plan) = sentinel::keep(seen).or_else(|| keep_from_promotion(seen, server)) {
+    if let Some(plan) = sentinel::maintain(seen).or_else(|| keep_from_promotion(seen, server)) {
         return Some(plan);
     }
     match Succession::of(seen) {
@@ -57,7 +57,7 @@ pub(super) fn plan_succession(seen: &Observation, succession: Succession) -> Pla
             Plan::act(vec![step], "Sentinel's vote is needed")
         }
         Succession::Await(reason) => Plan::Poll(reason),
-        Succession::Undecided(reason) => locks::wait_without_locks(seen, reason),
+        Succession::Undecided(reason) => locking::wait_without_locks(seen, reason),
         Succession::Keep(_) | Succession::KeepUnknown(_) => Plan::Poll(Reason::NoPrimary),
     }
 }
@@ -120,7 +120,7 @@ fn await_copy(seen: &Observation, server: &Server) -> Option<Plan> {
 /// meanwhile.
 pub(super) fn await_sync(seen: &Observation, reason: Reason) -> Plan {
     if matches!(&reason, Reason::Syncing { progress, .. } if progress.is_some()) {
-        locks::wait_without_lease(seen, reason)
+        locking::wait_without_lease(seen, reason)
     } else {
         Plan::Poll(reason)
     }

@@ -16,7 +16,7 @@ use super::{
     step::Step,
     target::Target,
 };
-use crate::locks;
+use crate::locking;
 
 /// Plans the next steps that bring this unit closer to what it should be.
 pub(crate) fn plan(seen: &Observation) -> Plan {
@@ -68,9 +68,9 @@ fn blocked(seen: &Observation, reason: Reason) -> Plan {
         .as_ref()
         .is_some_and(|bootstrap| !bootstrap.done && bootstrap.unit == seen.me);
     if bootstraps && seen.mine().data.lock.number == 0 {
-        return locks::decline(reason);
+        return locking::decline(reason);
     }
-    locks::wait_without_locks(seen, reason)
+    locking::wait_without_locks(seen, reason)
 }
 
 /// Plans for a unit that is or becomes a member.
@@ -124,6 +124,6 @@ fn await_long_copy(seen: &Observation, server: &Server) -> Option<Plan> {
             from: primary.to_string(),
             progress: server.loading.or(*syncing),
         };
-        locks::wait_without_locks(seen, reason)
+        locking::wait_without_locks(seen, reason)
     })
 }

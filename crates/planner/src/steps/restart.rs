@@ -4,7 +4,7 @@ use super::sentinel;
 use crate::{
     Plan,
     facts::Consensus,
-    locks,
+    locking,
     names::UnitName,
     numbers::min_replicas_to_write,
     observation::{Lease, Observation, Role, Server},
@@ -23,12 +23,12 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Option<Plan> {
         // Others may wait for the lock.
         let requested = seen.mine().data.lock.wants == Some(LockPurpose::Restart);
         let why = "no restart is needed anymore";
-        return requested.then(|| Plan::act(locks::release(seen), why));
+        return requested.then(|| Plan::act(locking::release(seen), why));
     };
     if let Some(unit) = pause::paused(seen) {
         // A pause may last for days, so the rest of the drift correction goes on.
-        let has_locks = !locks::release(seen).is_empty();
-        return has_locks.then(|| locks::wait_without_locks(seen, Reason::Paused(unit)));
+        let has_locks = !locking::release(seen).is_empty();
+        return has_locks.then(|| locking::wait_without_locks(seen, Reason::Paused(unit)));
     }
     let missing = obstacle_by_others(seen).filter(|_| !pause::is_forced(seen));
     let obstacle = missing.or_else(|| {
@@ -49,14 +49,14 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Option<Plan> {
         // The holder of the lock needs the lease.
         if seen.lease == Lease::Mine {
             let why = "only a unit with the rolling-ops lock needs the lease for a restart";
-            return Some(Plan::act(locks::release_lease(seen), why));
+            return Some(Plan::act(locking::release_lease(seen), why));
         }
         return Some(request_lock(seen, server, work, obstacle));
     }
     if let Some(why) = obstacle {
         // A joining unit restores the redundancy, and needs the lock for that.
         let reason = Reason::Degraded(format!("restart pending: {why}"));
-        return Some(locks::wait_without_locks(seen, reason));
+        return Some(locking::wait_without_locks(seen, reason));
     }
     if let Some(plan) = await_lease(seen) {
         return Some(plan);
@@ -76,7 +76,7 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Option<Plan> {
             };
             Plan::act(vec![step], "the primary restarts as a replica")
         }
-        Err(why) => locks::wait_without_locks(seen, Reason::NoTarget(why)),
+        Err(why) => locking::wait_without_locks(seen, Reason::NoTarget(why)),
     })
 }
 
@@ -86,10 +86,10 @@ fn await_lease(seen: &Observation) -> Option<Plan> {
     if seen.effective_members().len() == 1 && !matches!(seen.lease, Lease::Other(_)) {
         return None;
     }
-    match locks::acquire_lease(seen)? {
+    match locking::acquire_lease(seen)? {
         // The primary may need a joining unit before it can grant the lease, and that unit needs the lock.
         Plan::Poll(reason @ Reason::LeaseUnavailable) => {
-            Some(locks::wait_without_locks(seen, reason))
+            Some(locking::wait_without_locks(seen, reason))
         }
         plan => Some(plan),
     }
@@ -114,7 +114,7 @@ fn request_lock(seen: &Observation, server: &Server, work: Work, obstacle: Optio
             return Plan::Wait(Reason::Degraded(format!("restart pending: {obstacle}")));
         }
     }
-    locks::request(seen, LockPurpose::Restart, why)
+    locking::request(seen, LockPurpose::Restart, why)
 }
 
 /// Returns the members whose server restarts before this unit's: replicas come before the primary.
@@ -158,7 +158,7 @@ fn restart_server(seen: &Observation, server: &Server) -> Plan {
     ];
     // If Sentinel has to restart too, keep the lock until the server is in sync again.
     if !sentinel_is_outdated(seen) {
-        steps.extend(locks::release_lock(seen));
+        steps.extend(locking::release_lock(seen));
     }
     Plan::act(steps, "restart to apply changes")
 }
@@ -170,7 +170,7 @@ fn restart_sentinel(seen: &Observation) -> Plan {
         return Plan::Poll(Reason::NoPrimary);
     };
     let mut steps = vec![Step::StopSentinel, sentinel::monitoring(seen, host, false)];
-    steps.extend(locks::release_lock(seen));
+    steps.extend(locking::release_lock(seen));
     Plan::act(steps, "restart Sentinel to apply changes")
 }
 

@@ -4,7 +4,7 @@ use crate::{
     Plan,
     facts::Consensus,
     limits::FAILOVER_TIMEOUT,
-    locks,
+    locking,
     names::UnitName,
     numbers::sentinel_quorum,
     observation::{Impairment, Observation, Process},
@@ -123,17 +123,17 @@ pub(super) fn change_tls(seen: &Observation) -> Option<Plan> {
 /// time is reached again, and detects no failure. After a restart, it reads its file with the new time.
 fn restart(seen: &Observation, why: &str) -> Plan {
     if seen.primary().is_some()
-        && let Some(wait) = locks::acquire_lease(seen)
+        && let Some(wait) = locking::acquire_lease(seen)
     {
         return wait;
     }
     let mut steps = vec![Step::StopSentinel, of_this_unit(seen, false)];
-    steps.extend(locks::release_lease(seen));
+    steps.extend(locking::release_lease(seen));
     Plan::act(steps, why)
 }
 
 /// Plans to start the Sentinel of a member whose server answers, or to give it back its state.
-pub(super) fn keep(seen: &Observation) -> Option<Plan> {
+pub(super) fn maintain(seen: &Observation) -> Option<Plan> {
     if seen.local.sentinel == Process::Stopped {
         // Without its file it waits for a primary, which this unit has to become first.
         let order_comes_first =

@@ -6,7 +6,7 @@ use super::{member, sentinel};
 use crate::{
     Plan,
     facts::{Consensus, compare},
-    fence, locks,
+    fence, locking,
     names::UnitName,
     numbers::min_replicas_to_write,
     observation::{Local, Observation, Process, Server},
@@ -81,7 +81,7 @@ fn has_own_data(seen: &Observation) -> bool {
 /// Plans how a joining unit without the rolling-ops lock gets it.
 pub(super) fn queue(seen: &Observation) -> Plan {
     match (
-        locks::request(seen, LockPurpose::Start, "request the rolling-ops lock"),
+        locking::request(seen, LockPurpose::Start, "request the rolling-ops lock"),
         seen.data_away(),
     ) {
         (Plan::Wait(_), Some(away)) => Plan::Wait(away),
@@ -92,7 +92,7 @@ pub(super) fn queue(seen: &Observation) -> Plan {
 /// Plans how a joining unit waits for a primary. It does not keep the lock if another unit can become the primary.
 fn await_primary(seen: &Observation, reason: Reason) -> Plan {
     if delays_bootstrap(seen) {
-        return locks::wait_without_locks(seen, reason);
+        return locking::wait_without_locks(seen, reason);
     }
     // After a clean shutdown, the recorded position covers all the data.
     let here = seen.recorded();
@@ -124,7 +124,7 @@ pub(super) fn yield_lock(
         **name != seen.me && waits && position.is_some_and(&holds_more)
     })?;
     let reason = Reason::CopyAwaited(fuller.clone());
-    Some(locks::wait_without_locks(seen, reason))
+    Some(locking::wait_without_locks(seen, reason))
 }
 
 /// Plans the start as a replica of `primary`, which does not have to be active yet.
@@ -132,7 +132,7 @@ fn follow(seen: &Observation, primary: &UnitName, member: bool) -> Plan {
     let Some(host) = seen.host_of(primary) else {
         return Plan::Wait(Reason::NoPrimary);
     };
-    if !member && let Some(wait) = locks::acquire_lease(seen) {
+    if !member && let Some(wait) = locking::acquire_lease(seen) {
         return wait;
     }
     Plan::act(as_replica(seen, host), "start as a replica")

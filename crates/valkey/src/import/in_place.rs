@@ -11,8 +11,8 @@ use redis::{cmd, pipe};
 use tokio::time::sleep;
 
 use super::{
-    CLOSED, DataClient, ImportError, PARTIAL, UNDOER, WRITER, field_in, restore::copy,
-    staging::Staging,
+    CLOSED, DataClient, ImportError, PARTIAL, UNDOER, WRITER, restore::copy, staging::Staging,
+    target::field_in,
 };
 use crate::connection::{Connection, list_of, number_of, text_of, word_of};
 use crate::limits::{CLAIM_PING_PERIOD, CLAIM_SILENCE_MAX, IMPORT_CALL_LIMIT, LEASE_KEY};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use redis::{Pipeline, Value, cmd, pipe};
 use tokio::time::{Instant, sleep};
 
-use super::{DataClient, DataFacts, ImportError, MARK, PARTIAL, facts_in};
+use super::{DataClient, DataFacts, ImportError, MARK, PARTIAL, facts::facts_in};
 use crate::connection::list_of;
 use crate::fields::Fields;
 use crate::limits::{

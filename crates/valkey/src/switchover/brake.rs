@@ -104,7 +104,7 @@ impl<'a> Brake<'a> {
                     }
                 }
                 let now = Instant::now();
-                target.note(now, offset);
+                target.observe(now, offset);
                 if now < end {
                     sleep(SWITCHOVER_POLL).await;
                 } else if target.is_about_to_finish(now) {
@@ -179,7 +179,7 @@ impl Progress {
         (self.begun, self.sent_before, self.sent) = (now, self.sent, sent);
     }
 
-    const fn note(&mut self, now: Instant, offset: u64) {
+    const fn observe(&mut self, now: Instant, offset: u64) {
         if offset > self.applied || offset >= self.sent {
             (self.applied, self.moved) = (offset, now);
         }
@@ -276,9 +276,9 @@ mod tests {
         ] {
             let mut target = Progress::new(start);
             target.begin_pause(at(0), 100);
-            target.note(at(10), 50);
+            target.observe(at(10), 50);
             target.begin_pause(at(100), 200);
-            target.note(at(seen_ms), offset);
+            target.observe(at(seen_ms), offset);
             assert_eq!(target.is_about_to_finish(at(now_ms)), extended, "{case}");
             assert_eq!(target.outrun_by(), outrun_by, "{case}");
         }

@@ -9,13 +9,13 @@
 
 mod accepted;
 mod clients;
+mod connection_limit;
 mod hanging;
 mod hostile;
 mod ignored_hellos;
 mod membership;
 mod names;
 mod replay;
-mod room;
 mod snapshots;
 mod stopping;
 mod switchover;

@@ -30,7 +30,7 @@ use crate::limits::{
 use crate::owner::{self, Owner};
 use crate::process::ended_at_once;
 use crate::server::{self, SERVER_VARIABLE, ServerBinary};
-use crate::systemd::Said;
+use crate::systemd::LogEntry;
 use crate::{
     Backend, Launch, Layout, ProcessWorkload, Running, Service, ServiceStatus, Signal, Stop,
     Stopped, WorkloadError, files, logs, memory,
@@ -179,11 +179,11 @@ impl PebbleWorkload {
     /// # Errors
     ///
     /// [`WorkloadError::File`] if a file cannot be used.
-    pub fn new_service_logs(&self) -> Result<Vec<Said>, WorkloadError> {
+    pub fn new_service_logs(&self) -> Result<Vec<LogEntry>, WorkloadError> {
         let mut said = Vec::new();
         for service in [Service::Watch, Service::Backup] {
             let text = logs::unread(&self.layout().log(service))?;
-            said.extend(text.lines().filter_map(Said::of_file));
+            said.extend(text.lines().filter_map(LogEntry::of_file));
         }
         Ok(said)
     }

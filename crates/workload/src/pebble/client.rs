@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hyper::Method;
+use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::answers::{Change, CheckInfo, LogLine, Notice, ServiceInfo, SystemInfo};
 use super::error::PebbleError;
 use super::layer::{Layer, Level, go_text};
-use super::transport::{Answer, Client, convert, with_query};
+use super::transport::{Accepted, Client, convert, with_query};
 use crate::limits::{PEBBLE_CALL_LIMIT, PEBBLE_WAIT_STEP};
 
 /// An operation on services.
@@ -75,7 +75,7 @@ fn names_query<'a>(path: &str, names: &'a [&'a str]) -> String {
 }
 
 /// Returns the id of the change that Pebble began.
-fn change_id(what: &'static str, answer: Answer) -> Result<String, PebbleError> {
+fn change_id(what: &'static str, answer: Accepted) -> Result<String, PebbleError> {
     answer.change.ok_or(PebbleError::Failed {
         what,
         reason: "Pebble began no change".to_owned(),
@@ -384,8 +384,7 @@ impl Client {
         const WHAT: &str = "read the log of a service";
         let lines = lines.to_string();
         let path = with_query("/v1/logs", [("services", service), ("n", &lines)]);
-        let body = super::transport::whole(Vec::new());
-        let request = Self::request(WHAT, Method::GET, &path, &[], body)?;
+        let request = self.request(WHAT, Method::GET, &path)?;
         let bytes = self.exchange(WHAT, request, PEBBLE_CALL_LIMIT).await?;
         // An error comes as a single JSON document of another form than a log line.
         if let Ok(Value::Object(document)) = serde_json::from_slice::<Value>(&bytes)

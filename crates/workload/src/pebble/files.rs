@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http_body_util::{BodyExt as _, StreamBody};
-use http_connection::BodyError;
-use hyper::body::{Bytes, Frame};
-use hyper::{Method, header};
+use futures::{Stream, StreamExt as _, stream};
+use multer::bytes::Bytes;
 use multer::{Field, Multipart};
+use reqwest::{Body, Method, header};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -17,7 +15,7 @@ use tokio::sync::watch;
 use super::answers::FileInfo;
 use super::error::PebbleError;
 use super::transport::{
-    Answer, Body, Client, Refusal, collect, convert, limited, open_envelope, whole, with_query,
+    Accepted, Client, Refusal, collect, convert, limited, open_envelope, with_query,
 };
 use crate::limits::{PEBBLE_ANSWER_BYTES_MAX, PEBBLE_PART_BYTES, PEBBLE_STREAM_LIMIT};
 
@@ -42,7 +40,7 @@ struct PathResult {
 }
 
 /// Returns the first error among the results for several paths.
-fn check_results(what: &'static str, answer: Answer) -> Result<(), PebbleError> {
+fn check_results(what: &'static str, answer: Accepted) -> Result<(), PebbleError> {
     let paths: Option<Vec<PathResult>> = convert(what, answer.result)?;
     match paths.into_iter().flatten().find_map(|path| path.error) {
         Some(refusal) => Err(refusal.into_error(what, 200)),
@@ -80,7 +78,7 @@ fn boundary(what: &'static str) -> Result<String, PebbleError> {
 fn chunks(
     from: impl AsyncRead + Send + Unpin + 'static,
     progress: watch::Sender<()>,
-) -> impl Stream<Item = Result<Bytes, BodyError>> + Send + 'static {
+) -> impl Stream<Item = std::io::Result<Bytes>> + Send + 'static {
     stream::try_unfold((from, progress), |(mut from, progress)| async move {
         let mut part = vec![0; PEBBLE_PART_BYTES];
         let length = from.read(&mut part).await?;
@@ -157,10 +155,10 @@ impl Client {
     ) -> Result<Option<u64>, PebbleError> {
         const WHAT: &str = "read a file";
         let uri = with_query("/v1/files", [("action", "read"), ("path", path)]);
-        let headers = [(header::ACCEPT, "multipart/form-data")];
-        let request = Self::request(WHAT, Method::GET, &uri, &headers, whole(Vec::new()))?;
-        let (response, _connection) =
-            limited(WHAT, PEBBLE_STREAM_LIMIT, self.send(WHAT, request)).await?;
+        let request = self
+            .request(WHAT, Method::GET, &uri)?
+            .header(header::ACCEPT, "multipart/form-data");
+        let response = limited(WHAT, PEBBLE_STREAM_LIMIT, self.send(WHAT, request)).await?;
         let boundary = response
             .headers()
             .get(header::CONTENT_TYPE)
@@ -168,7 +166,7 @@ impl Client {
             .and_then(|kind| multer::parse_boundary(kind).ok());
         let Some(boundary) = boundary else {
             // If Pebble refuses the whole request, the answer is an ordinary JSON document.
-            let body = collect(WHAT, response.into_body());
+            let body = collect(WHAT, response);
             let bytes = limited(WHAT, PEBBLE_STREAM_LIMIT, body).await?;
             open_envelope(WHAT, &bytes)?;
             return Err(PebbleError::Failed {
@@ -176,7 +174,7 @@ impl Client {
                 reason: "Pebble sent no file".to_owned(),
             });
         };
-        let mut multipart = Multipart::new(response.into_body().into_data_stream(), boundary);
+        let mut multipart = Multipart::new(response.bytes_stream(), boundary);
         let mut size = None;
         loop {
             let field = limited(WHAT, PEBBLE_STREAM_LIMIT, async {
@@ -256,10 +254,11 @@ impl Client {
         let (progress, mut seen) = watch::channel(());
         let one = |text: String| stream::once(async move { Ok(Bytes::from(text)) });
         let content = one(head).chain(chunks(from, progress)).chain(one(tail));
-        let body: Body = StreamBody::new(content.map_ok(Frame::data)).boxed_unsync();
         let kind = format!("multipart/form-data; boundary={boundary}");
-        let headers = [(header::CONTENT_TYPE, kind.as_str())];
-        let request = Self::request(WHAT, Method::POST, "/v1/files", &headers, body)?;
+        let request = self
+            .request(WHAT, Method::POST, "/v1/files")?
+            .header(header::CONTENT_TYPE, kind)
+            .body(Body::wrap_stream(content));
         // There is no limit for the whole transfer, only for a pause without progress.
         let exchange = self.exchange(WHAT, request, Duration::MAX);
         tokio::pin!(exchange);

@@ -1,24 +1,20 @@
 //! Sends requests to Pebble: HTTP over a Unix socket, with one connection per call.
 
-use std::future::Future;
+use std::error::Error;
+use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full};
-use http_connection::{BodyError, Connection, ReadError};
-use hyper::body::{Bytes, Incoming};
-use hyper::{Method, Request, Response, header};
+use reqwest::{Method, RequestBuilder, Response, header};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::net::UnixStream;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
 
 use super::error::PebbleError;
 use crate::limits::{PEBBLE_ANSWER_BYTES_MAX, PEBBLE_CALL_LIMIT};
-
-/// A request body.
-pub(super) type Body = UnsyncBoxBody<Bytes, BodyError>;
 
 /// A client of Pebble's API.
 ///
@@ -29,7 +25,7 @@ pub struct Client {
 }
 
 /// The answer to a call.
-pub(super) struct Answer {
+pub(super) struct Accepted {
     /// Pebble's result.
     pub result: Value,
     /// The id of the change that the call began, if any.
@@ -79,13 +75,6 @@ pub(super) async fn limited<T>(
         .unwrap_or(Err(PebbleError::Timeout { what, limit }))
 }
 
-/// Returns a body that consists of `bytes`.
-pub(super) fn whole(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into())
-        .map_err(|never| match never {})
-        .boxed_unsync()
-}
-
 /// Appends a query to a path.
 pub(super) fn with_query<'a>(
     path: &str,
@@ -102,14 +91,14 @@ pub(super) fn with_query<'a>(
 }
 
 /// Parses an answer.
-pub(super) fn open_envelope(what: &'static str, bytes: &[u8]) -> Result<Answer, PebbleError> {
+pub(super) fn open_envelope(what: &'static str, bytes: &[u8]) -> Result<Accepted, PebbleError> {
     let envelope: Envelope =
         serde_json::from_slice(bytes).map_err(|source| PebbleError::Shape { what, source })?;
     if envelope.kind == "error" {
         let refusal: Refusal = serde_json::from_value(envelope.result).unwrap_or_default();
         return Err(refusal.into_error(what, envelope.status_code));
     }
-    Ok(Answer {
+    Ok(Accepted {
         result: envelope.result,
         change: envelope.change,
     })
@@ -124,13 +113,18 @@ pub(super) fn convert<T: DeserializeOwned>(
 }
 
 /// Reads a whole body up to the bound.
-pub(super) async fn collect(what: &'static str, body: Incoming) -> Result<Bytes, PebbleError> {
-    http_connection::read(body, PEBBLE_ANSWER_BYTES_MAX)
-        .await
-        .map_err(|error| match error {
-            ReadError::TooLarge(limit_bytes) => PebbleError::TooLarge { what, limit_bytes },
-            ReadError::Broken(source) => PebbleError::Broken { what, source },
-        })
+pub(super) async fn collect(
+    what: &'static str,
+    mut response: Response,
+) -> Result<Vec<u8>, PebbleError> {
+    let (mut body, limit_bytes) = (Vec::new(), PEBBLE_ANSWER_BYTES_MAX);
+    while let Some(chunk) = response.chunk().await.map_err(PebbleError::broken(what))? {
+        if body.len() + chunk.len() > limit_bytes {
+            return Err(PebbleError::TooLarge { what, limit_bytes });
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
 }
 
 impl Client {
@@ -157,50 +151,56 @@ impl Client {
             })
     }
 
-    /// Sends a request, and returns the head of its answer with the connection, over which the body follows.
-    pub(super) async fn send(
-        &self,
-        what: &'static str,
-        request: Request<Body>,
-    ) -> Result<(Response<Incoming>, Connection<Body>), PebbleError> {
-        let stream = self.connect().await?;
-        let mut connection = Connection::open(stream)
-            .await
-            .map_err(PebbleError::broken(what))?;
-        let response = connection.send(request).await;
-        Ok((response.map_err(PebbleError::broken(what))?, connection))
-    }
-
-    /// Builds a request.
+    /// Begins a request, which gets a connection of its own.
     pub(super) fn request(
+        &self,
         what: &'static str,
         method: Method,
         path: &str,
-        headers: &[(header::HeaderName, &str)],
-        body: Body,
-    ) -> Result<Request<Body>, PebbleError> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::HOST, "localhost");
-        for (name, value) in headers {
-            request = request.header(name, *value);
-        }
-        request.body(body).map_err(PebbleError::broken(what))
+    ) -> Result<RequestBuilder, PebbleError> {
+        // The socket has no TLS. Without a configuration, the library would load the machine's authorities.
+        let unused = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(PebbleError::broken(what))?
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth();
+        let client = reqwest::Client::builder()
+            .unix_socket(self.socket.clone())
+            .tls_backend_preconfigured(unused)
+            .no_proxy()
+            .build()
+            .map_err(PebbleError::broken(what))?;
+        Ok(client.request(method, format!("http://localhost{path}")))
+    }
+
+    /// Sends a request, and returns its answer before the body has come.
+    pub(super) async fn send(
+        &self,
+        what: &'static str,
+        request: RequestBuilder,
+    ) -> Result<Response, PebbleError> {
+        request.send().await.map_err(|error| {
+            let kind = std::iter::successors(error.source(), |&it| it.source())
+                .find_map(|it| Some(it.downcast_ref::<io::Error>()?.kind()));
+            match kind.filter(|_| error.is_connect()) {
+                Some(kind) => PebbleError::Unreachable {
+                    socket: self.socket.clone(),
+                    source: kind.into(),
+                },
+                None => PebbleError::broken(what)(error.without_url()),
+            }
+        })
     }
 
     /// Sends a request, and returns the body of its answer.
     pub(super) async fn exchange(
         &self,
         what: &'static str,
-        request: Request<Body>,
+        request: RequestBuilder,
         limit: Duration,
-    ) -> Result<Bytes, PebbleError> {
+    ) -> Result<Vec<u8>, PebbleError> {
         // Boxed, because the future is large and most callers hold several.
-        let asked = Box::pin(async {
-            let (response, _connection) = self.send(what, request).await?;
-            collect(what, response.into_body()).await
-        });
+        let asked = Box::pin(async { collect(what, self.send(what, request).await?).await });
         limited(what, limit, asked).await
     }
 
@@ -212,10 +212,12 @@ impl Client {
         path: &str,
         document: Option<&Value>,
         limit: Duration,
-    ) -> Result<Answer, PebbleError> {
+    ) -> Result<Accepted, PebbleError> {
         let body = document.map(Value::to_string).unwrap_or_default();
-        let headers = [(header::CONTENT_TYPE, "application/json")];
-        let request = Self::request(what, method, path, &headers, whole(body))?;
+        let request = self
+            .request(what, method, path)?
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(body);
         open_envelope(what, &self.exchange(what, request, limit).await?)
     }
 
@@ -237,7 +239,7 @@ impl Client {
         what: &'static str,
         path: &str,
         document: &Value,
-    ) -> Result<Answer, PebbleError> {
+    ) -> Result<Accepted, PebbleError> {
         self.call(what, Method::POST, path, Some(document), PEBBLE_CALL_LIMIT)
             .await
     }

@@ -18,7 +18,7 @@ const PROGRAM: &str = "_COMM=valkey-operator";
 
 /// One line of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said {
+pub struct LogEntry {
     /// Time of the line, by the machine's clock.
     pub at: String,
     /// Whether it is a warning or an error.
@@ -27,7 +27,7 @@ pub struct Said {
     pub text: String,
 }
 
-impl Said {
+impl LogEntry {
     /// Parses a line of `journalctl --output=short-iso --no-hostname`; `None` if it continues another line.
     fn parse(line: &str) -> Option<Self> {
         let (head, said) = line.split_once("]: ")?;
@@ -68,7 +68,7 @@ impl Said {
 /// # Errors
 ///
 /// [`WorkloadError`] if the journal cannot be read. The next call then starts from the beginning.
-pub(super) async fn since_last(names: &Names) -> Result<Vec<Said>, WorkloadError> {
+pub(super) async fn since_last(names: &Names) -> Result<Vec<LogEntry>, WorkloadError> {
     let cursor = names.journal_cursor();
     if let Some(place) = cursor.parent() {
         std::fs::create_dir_all(place)
@@ -91,7 +91,7 @@ pub(super) async fn since_last(names: &Names) -> Result<Vec<Said>, WorkloadError
         PROGRAM,
     ];
     match journalctl(&arguments).await {
-        Ok(text) => Ok(text.lines().filter_map(Said::parse).collect()),
+        Ok(text) => Ok(text.lines().filter_map(LogEntry::parse).collect()),
         Err(error) => {
             // If the stored position is no longer in the journal, every later call would fail, too.
             files::remove(&cursor)?;
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn lines_of_the_journal_are_parsed() {
         let said = |at: &str, warning, text: &str| {
-            Some(Said {
+            Some(LogEntry {
                 at: at.to_owned(),
                 warning,
                 text: text.to_owned(),
@@ -135,7 +135,7 @@ mod tests {
             ("]: x", None),
             ("", None),
         ] {
-            assert_eq!(Said::parse(line), expected, "{line}");
+            assert_eq!(LogEntry::parse(line), expected, "{line}");
         }
     }
 }

@@ -31,7 +31,9 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-pub use journal_log::Said;
+pub use journal_log::LogEntry;
+#[doc(hidden)]
+pub use journal_log::LogEntry as Said;
 pub use kernel::complaints as kernel_complaints;
 pub use names::Names;
 pub use systemctl::run as run_tool;
@@ -106,7 +108,7 @@ impl SystemdWorkload {
     /// # Errors
     ///
     /// [`WorkloadError`] if the journal cannot be read.
-    pub async fn new_service_logs(&self) -> Result<Vec<Said>, WorkloadError> {
+    pub async fn new_service_logs(&self) -> Result<Vec<LogEntry>, WorkloadError> {
         journal_log::since_last(&self.names).await
     }
 

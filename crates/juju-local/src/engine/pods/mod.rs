@@ -26,15 +26,14 @@ mod watch;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
 
 use crate::limits::SERVICE_HOSTS;
 
-use super::model::{Attachment, Life, Model, Settings, Storage};
-use super::paths::Paths;
+use super::model::{Attachment, Life, Model, Settings};
 use super::state::Engine;
 use network::Bridge;
 
@@ -50,30 +49,23 @@ const DOMAIN: &str = "cluster.local";
 /// Environment variable that names Pebble when the setting does not.
 const PEBBLE_PROGRAM: &str = "PEBBLE_PROGRAM";
 
-/// What all pods of a model share.
-#[derive(Debug, Default)]
-pub struct Cluster {
-    /// Bridge and resolver are there.
-    is_up: bool,
-}
-
 /// Creates bridge and resolver, unless they are there.
 ///
 /// # Errors
 ///
 /// If one cannot be made.
 fn cluster_up(engine: &Arc<Engine>) -> Result<()> {
-    let mut cluster = engine
+    let mut is_up = engine
         .cluster
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
-    if cluster.is_up {
+    if *is_up {
         return Ok(());
     }
     let bridge = Bridge::new(engine.lock().model.network);
     bridge.up()?;
     names::answer(engine, bridge)?;
-    cluster.is_up = true;
+    *is_up = true;
     Ok(())
 }
 
@@ -200,23 +192,6 @@ pub fn reuse_storage(model: &mut Model, unit: &str) {
             });
             storage.since = jiff::Timestamp::now();
         }
-    }
-}
-
-/// Returns the path at which a charm finds a storage instance.
-///
-/// Without pods this is the instance's directory on this machine, so that units do not share a path.
-#[must_use]
-pub fn storage_location(model: &Model, paths: &Paths, storage: &Storage) -> PathBuf {
-    if !model.settings.has_pods() {
-        return paths.storage(&storage.id);
-    }
-    let application = model.applications.get(&storage.application);
-    let spec = application.and_then(|app| app.charm.metadata.storage.get(&storage.name));
-    match spec.and_then(|spec| spec.location.as_ref().map(|at| (at, spec.multiple))) {
-        Some((location, false)) => PathBuf::from(location),
-        Some((location, true)) => Path::new(location).join(&storage.id),
-        None => Path::new("/var/lib/juju/storage").join(&storage.id),
     }
 }
 

@@ -22,10 +22,10 @@ use crate::limits::{COMMAND_POLL, POD_END_TIMEOUT, POD_START_TIMEOUT};
 
 use super::super::model::{Model, tag};
 use super::super::paths::Paths;
+use super::super::paths::storage_location;
 use super::super::processes;
 use super::inside::Inside;
 use super::network::{Bridge, program};
-use super::storage_location;
 
 /// Name of the container in which hooks run.
 pub const CHARM: &str = "charm";

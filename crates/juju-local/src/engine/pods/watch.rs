@@ -65,7 +65,7 @@ fn check_containers(engine: &Arc<Engine>, name: &str, memory: &mut Memory) -> bo
     let Some(pod) = pod.filter(|pod| pod.address().is_some()) else {
         return true;
     };
-    keep_running(engine, name, &pod, memory);
+    restart_ended(engine, name, &pod, memory);
     let period = Duration::try_from_secs_f64(period).unwrap_or_default();
     let due = memory.looked.get_or_insert_with(Instant::now).elapsed() >= period;
     if due {
@@ -98,7 +98,7 @@ fn check_containers(engine: &Arc<Engine>, name: &str, memory: &mut Memory) -> bo
 }
 
 /// Starts containers that have ended.
-fn keep_running(engine: &Arc<Engine>, name: &str, pod: &Pod, memory: &mut Memory) {
+fn restart_ended(engine: &Arc<Engine>, name: &str, pod: &Pod, memory: &mut Memory) {
     let all = pod.workloads().map(String::as_str).chain([CHARM]);
     for container in all {
         if pod.first(container).is_some() {

@@ -11,9 +11,9 @@ use crate::limits::SECRET_MAX;
 
 use super::super::model::{Map, later};
 use super::super::other_models;
+use super::super::random::random;
 use super::super::secret_uri::{self, ID_LENGTH};
 use super::super::secrets::{Change, Fields, Owner, Secret, rotation_seconds};
-use super::super::state::random;
 use super::{Call, Fault, Flags, failed, parse, usage, yaml_map};
 
 /// Flags that `secret-add` and `secret-set` share.

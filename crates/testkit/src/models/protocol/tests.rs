@@ -65,7 +65,6 @@ impl World {
 struct Machine {
     world: Rc<World>,
     host: &'static str,
-    trusted: RefCell<Option<BTreeSet<String>>>,
 }
 
 impl Network for Machine {
@@ -98,10 +97,6 @@ impl Network for Machine {
 
     fn news(&self) -> Arc<Notify> {
         self.world.news.clone()
-    }
-
-    fn trusted(&self) -> &RefCell<Option<BTreeSet<String>>> {
-        &self.trusted
     }
 }
 
@@ -150,7 +145,6 @@ fn play<F: Future<Output = ()>>(units: usize, act: impl FnOnce(Caller) -> F) {
         let machine = Machine {
             world: world.clone(),
             host: HOSTS[0],
-            trusted: RefCell::default(),
         };
         let caller = Caller {
             world: world.clone(),

@@ -1,4 +1,4 @@
-//! Reserves connections for the charm on the local server and Sentinel; see [`valkey::room`].
+//! Reserves connections for the charm on the local server and Sentinel; see [`valkey::connection_limit`].
 
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
@@ -11,7 +11,7 @@ use crate::{
         limits::WATCH_PERIOD,
     },
 };
-use valkey::{Credentials, ValkeyError, room::Room};
+use valkey::{Credentials, ValkeyError, connection_limit::Room};
 use workload::Service;
 
 /// Reserves connections on the local `service` for as long as this future is polled.

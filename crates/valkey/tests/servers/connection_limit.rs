@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use valkey::connection_limit::Room;
 use valkey::limits::{CLIENTS_RESERVED, SENTINEL_CLIENTS_MEMORY_BYTES};
-use valkey::room::Room;
 use valkey::{Endpoint, ServerClient};
 
 use testkit::valkey_cluster::{Cluster, eventually};

@@ -14,7 +14,7 @@ use valkey::{
 use super::service::Worker;
 
 /// How a snapshot can be restored at present.
-pub(super) struct Room {
+pub(super) struct Fit {
     pub way: Way,
     /// What rules out a better way, and what to do about it.
     pub obstacle: String,
@@ -41,7 +41,7 @@ pub(super) async fn assess(
     target: &DataClient,
     content: &Summary,
     facts: &Facts,
-) -> Result<Room, ImportError> {
+) -> Result<Fit, ImportError> {
     let setup = worker.setup();
     let mut present = target.content().await?;
     if present.limit_bytes == 0
@@ -86,7 +86,7 @@ pub(super) async fn assess(
             Err(error) => return Err(error),
         },
     };
-    Ok(Room {
+    Ok(Fit {
         way,
         obstacle,
         memory,
@@ -94,7 +94,7 @@ pub(super) async fn assess(
     })
 }
 
-impl Room {
+impl Fit {
     /// Returns the way as `list-backups` names it.
     pub const fn name(&self) -> &'static str {
         match self.way {

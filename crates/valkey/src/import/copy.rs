@@ -1,0 +1,274 @@
+//! Copies the keys of another server with `SCAN` and `DUMP`.
+
+use redis::{Value, cmd, pipe};
+use tokio::time::Instant;
+
+use crate::connection::{list_of, number_of, text_of};
+use crate::limits::{
+    CHARM_KEYS, IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX,
+    IMPORT_REPORT_PERIOD,
+};
+use crate::rdb::plain_bytes_of;
+
+use super::staging::Staging;
+use super::target::memory_limit;
+use super::{DataClient, DataFacts, ImportError};
+
+/// An import in progress.
+pub struct Import<'a> {
+    source: &'a DataClient,
+    /// The databases of the source server that have data.
+    databases: Vec<u64>,
+    staging: Staging<'a>,
+}
+
+impl<'a> Import<'a> {
+    /// As [`Self::begin_within`], with the primary's `maxmemory` as the limit.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::begin_within`].
+    pub async fn begin(
+        source: &'a DataClient,
+        target: &'a DataClient,
+        from: &DataFacts,
+        databases: u64,
+    ) -> Result<Self, ImportError> {
+        let limit = memory_limit(target.content().await?.limit_bytes, None);
+        Self::begin_within(source, target, from, databases, limit.unwrap_or(u64::MAX)).await
+    }
+
+    /// Selects the databases for the copy, and deletes what an interrupted import left behind. The import fails rather
+    /// than let the primary use more memory than the limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Busy`], [`ImportError::Unfinished`], [`ImportError::NoDatabase`] or [`ImportError::Target`].
+    pub async fn begin_within(
+        source: &'a DataClient,
+        target: &'a DataClient,
+        from: &DataFacts,
+        databases: u64,
+        memory_limit_bytes: u64,
+    ) -> Result<Self, ImportError> {
+        let mut staging =
+            Staging::beside(target, &from.keys, databases, memory_limit_bytes).await?;
+        staging.begin().await?;
+        Ok(Self {
+            source,
+            databases: from.keys.keys().copied().collect(),
+            staging,
+        })
+    }
+
+    /// Returns the connection to the application's primary.
+    #[must_use]
+    pub const fn target(&self) -> &DataClient {
+        self.staging.target
+    }
+
+    /// Copies all keys and returns how many the copy has. Regularly calls `report` with the number of keys so far.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ImportError`]. The application's data set has not changed then.
+    pub async fn copy(&self, mut report: impl AsyncFnMut(u64)) -> Result<u64, ImportError> {
+        let mut copied = 0;
+        let mut last_report = Instant::now();
+        for from in &self.databases {
+            self.source
+                .select(*from)
+                .await
+                .map_err(ImportError::Source)?;
+            let mut cursor = "0".to_owned();
+            // The first few keys show how large the values are.
+            let mut count = 10;
+            loop {
+                let mut scan = cmd("SCAN");
+                scan.arg(&cursor).arg("COUNT").arg(count);
+                self.source
+                    .connection
+                    .expect_long_answer(IMPORT_ANSWER_BYTES_MAX);
+                let page = self
+                    .source
+                    .connection
+                    .ask_within("SCAN", &scan, IMPORT_CALL_LIMIT)
+                    .await
+                    .map_err(ImportError::Source)?;
+                let [next, keys] = list_of(&page) else {
+                    let misfit = self.source.connection.misfit("SCAN", "no page of keys");
+                    return Err(ImportError::Source(misfit));
+                };
+                // If the source is another application of this charm, it has internal keys of its own.
+                let own = |key: &&[u8]| key.starts_with(CHARM_KEYS.as_bytes());
+                let keys = list_of(keys).iter().filter_map(bytes_of);
+                let keys: Vec<&[u8]> = keys.filter(|key| !own(key)).collect();
+                let (some, bytes) = self.copy_keys(*from, &keys).await?;
+                copied += some;
+                count = next_count(some, bytes);
+                if last_report.elapsed() >= IMPORT_REPORT_PERIOD {
+                    last_report = Instant::now();
+                    report(copied).await;
+                }
+                cursor = text_of(next).unwrap_or_else(|| "0".to_owned());
+                if cursor == "0" {
+                    break;
+                }
+            }
+        }
+        self.staging.check(0).await?;
+        self.staging.keys().await
+    }
+
+    /// Copies some keys. Returns their number and size in bytes.
+    async fn copy_keys(&self, database: u64, keys: &[&[u8]]) -> Result<(u64, u64), ImportError> {
+        let mut read = pipe();
+        for key in keys {
+            read.cmd("PTTL").arg(*key).cmd("DUMP").arg(*key);
+        }
+        self.source
+            .connection
+            .expect_long_answer(IMPORT_ANSWER_BYTES_MAX);
+        let values = self
+            .source
+            .connection
+            .ask_all("DUMP", &read, IMPORT_CALL_LIMIT);
+        let values = values.await.map_err(ImportError::Source)?;
+        let staging = &self.staging;
+        let (mut batch, mut some, mut bytes) = (staging.batch(), 0, 0);
+        for (key, pair) in keys.iter().zip(values.chunks_exact(2)) {
+            // The key has expired or was deleted in the meantime.
+            let Some(dump) = bytes_of(&pair[1]) else {
+                continue;
+            };
+            let ttl = match number_of(&pair[0]) {
+                Some(left) if left >= 0 => left.max(1),
+                _ => 0,
+            };
+            if staging.is_full(&batch) {
+                staging
+                    .send(std::mem::replace(&mut batch, staging.batch()))
+                    .await?;
+            }
+            let plain_bytes = plain_bytes_of(dump).await.saturating_add(key.len() as u64);
+            staging
+                .add(&mut batch, database, key.len() + dump.len(), plain_bytes)
+                .cmd("RESTORE")
+                .arg(*key)
+                .arg(ttl)
+                .arg(dump)
+                .arg("REPLACE");
+            some += 1;
+            bytes += u64::try_from(dump.len()).unwrap_or(0);
+        }
+        staging.send(batch).await?;
+        Ok((some, bytes))
+    }
+
+    /// Swaps the copy and the application's data set atomically.
+    ///
+    /// The replaced data is then in the databases that held the copy, where it stays until [`Self::forget_replaced`].
+    ///
+    /// # Errors
+    ///
+    /// Any [`ImportError`]. The data set is then either completely the old or completely the new one.
+    pub async fn switch(&self) -> Result<(), ImportError> {
+        self.staging.swap(|_, _| {}).await
+    }
+
+    /// Copies the functions of the source server, which do not belong to a database.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ImportError`], also if the user lacks the permission to read functions. Old versions without functions
+    /// are not an error.
+    pub async fn copy_functions(&self) -> Result<(), ImportError> {
+        self.source
+            .connection
+            .expect_long_answer(IMPORT_ANSWER_BYTES_MAX);
+        let dump = cmd("FUNCTION").arg("DUMP").to_owned();
+        let dump = self.source.connection.ask("FUNCTION DUMP", &dump).await;
+        let dump = match dump {
+            Err(error) if error.refusal().is_some_and(|text| text.contains("nknown")) => {
+                return Ok(());
+            }
+            other => other.map_err(ImportError::Source)?,
+        };
+        let mut restore = pipe();
+        let functions = bytes_of(&dump).unwrap_or_default();
+        restore
+            .cmd("FUNCTION")
+            .arg("RESTORE")
+            .arg(functions)
+            .arg("REPLACE");
+        self.target().write(&restore).await.map(drop)
+    }
+
+    /// Returns pairs of a database number and the database that now holds its replaced data.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Target`].
+    pub async fn replaced(&self) -> Result<Vec<(u64, u64)>, ImportError> {
+        let now = self.target().content().await?;
+        let places = self.staging.places.clone().into_iter();
+        Ok(places
+            .filter(|(_, place)| now.keys.contains_key(place))
+            .collect())
+    }
+
+    /// Deletes the replaced data. The caller has to preserve it first.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Target`]; the replaced data may still be there.
+    pub async fn forget_replaced(&self) -> Result<(), ImportError> {
+        for place in self.staging.places.values() {
+            self.target().select(*place).await?;
+            let flush = cmd("FLUSHDB").arg("ASYNC").to_owned();
+            self.target().connection.ask("FLUSHDB", &flush).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes an unfinished copy.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Target`]; the next import tries again.
+    pub async fn clear(&self) -> Result<(), ImportError> {
+        for place in self.staging.places.values() {
+            self.target().clear(*place).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the `COUNT` of the next `SCAN`, given the number and size of the last keys.
+fn next_count(keys: u64, bytes: u64) -> u64 {
+    let each = (bytes / keys.max(1)).max(1);
+    (IMPORT_BATCH_BYTES / each).clamp(1, IMPORT_KEYS_MAX)
+}
+
+fn bytes_of(value: &Value) -> Option<&[u8]> {
+    match value {
+        Value::BulkString(bytes) => Some(bytes),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_values_are_copied_one_by_one() {
+        for (keys, bytes, expected) in [
+            (0, 0, IMPORT_KEYS_MAX),
+            (10, 1000, IMPORT_KEYS_MAX),
+            (10, 100 * IMPORT_BATCH_BYTES, 1),
+        ] {
+            assert_eq!(next_count(keys, bytes), expected, "{keys} {bytes}");
+        }
+    }
+}
