@@ -34,8 +34,12 @@ verify:
 status-detail:
   description: |
     Shows everything behind this unit's status: what works, what the unit waits for, what the charm would
-    do next, and what you can do.
+    do next, what was refused to programs lately, and what you can do.
   params:
+    recompute:
+      type: boolean
+      default: false
+      description: Has no effect, because the details are always current. Canonical's charm has this parameter.
     format: *format
   additionalProperties: false
 
@@ -208,7 +212,7 @@ restore:
   params:
     backup-id:
       type: string
-      description: Backup to restore.
+      description: Backup to restore, or `latest`.
     restore-to-time:
       type: string
       description: >-
@@ -266,4 +270,12 @@ confirm-data-source:
         unit has. Use this only if that storage is lost.
     format: *format
   required: [unit]
+  additionalProperties: false
+
+create-support-bundle:
+  description: |
+    Writes one text file on this unit with its status, the topology, options, settings and the ends of the
+    logs, for a report of a problem. It contains no passwords, keys or values, but addresses and names of users.
+  params:
+    format: *format
   additionalProperties: false

@@ -82,8 +82,9 @@ options:
     description: |
       A secret with users for programs outside of Juju. Each key is a name, each value a line such as
       `password=… role=read-write keys=shop:*`. The role is read-only, read-write (default) or admin. Without
-      `keys`, the user may use all keys. Grant the secret to the application. Changes of the option or the
-      secret are applied without a restart; a user that the secret no longer has is deleted.
+      `keys`, the user may use all keys; `channels` adds patterns of channels. Grant the secret to the
+      application. Changes of the option or the secret are applied without a restart; a user that the secret
+      no longer has is deleted.
   tls:
     type: boolean
     default: false
@@ -102,7 +103,7 @@ options:
     type: string
     default: ""
     description: |
-      More names and addresses by which clients reach the servers with TLS, separated by commas, for example
+      More names and addresses by which clients reach the servers with TLS, at most 250, for example
       that of a load balancer. `{unit}` stands for the number of the unit: `valkey-{unit}.example.com`. A
       change renews the certificates without a restart.
   certificate-extra-sans-only:
@@ -126,6 +127,13 @@ options:
       then also accept TLS, on port 26380, and tell all clients the servers' port for TLS, 6380. So clients
       that ask a Sentinel for the primary have to connect to it with TLS. Applied without a restart of the
       servers.
+  tls-only:
+    type: boolean
+    default: false
+    description: |
+      Whether servers and Sentinels close their ports without TLS, 6379 and 26379. This includes `tls` and
+      `peer-tls`. Connections without TLS end, so change your clients first. Applied without a restart of
+      the servers.
   system-users:
     type: secret
     description: |
@@ -178,3 +186,47 @@ options:
       Where a refresh waits for action `resume-refresh`: after the `first` unit, after `all` units, or
       `none`. On machines this concerns restarts into another Valkey. On Kubernetes it concerns every
       replacement of the pods, and needs `juju trust`.
+  server-settings:
+    type: string
+    default: ""
+    description: |
+      Further settings of all servers, as lines of valkey.conf or separated by semicolons, for example
+      `timeout 300; slowlog-max-len 1024`. A setting that you remove gets its default again. Settings that
+      the charm owns are refused with the reason. `loadmodule` and `tcp-backlog` restart the servers, one
+      unit at a time; all others are applied without a restart.
+  notify-keyspace-events:
+    type: string
+    default: ""
+    description: |
+      Which changes of keys the servers publish, as in valkey.conf: for example `Ex` for keys that expire.
+      The same as that line in `server-settings`. Applied without a restart.
+  write-fence:
+    type: boolean
+    default: true
+    description: |
+      Whether a primary refuses writes while too few replicas are connected. Switch it off only for a
+      cache: a primary that is cut off then accepts writes for as long as that lasts, and they are lost.
+      Applied without a restart.
+  client-channels:
+    type: string
+    default: ""
+    description: |
+      Further channels for related applications, as a list such as `shop=shop:room:*`. An application needs
+      this for each pattern of PSUBSCRIBE that is not the pattern of its keys. Applied without a restart.
+  persistence-mode:
+    type: string
+    default: ""
+    description: |
+      The name of `persistence` in Canonical's charm: RDB, AOF, RDB+AOF or None. If it is set, it counts.
+  aof-appendfsync:
+    type: string
+    default: ""
+    description: |
+      How often the log is flushed to disk: always, everysec (the default) or no. The name in Canonical's
+      charm for the line `appendfsync` in `server-settings`.
+  rdb-save-points:
+    type: string
+    default: ""
+    description: |
+      When snapshots are saved: pairs of seconds and changes, such as `900 1 300 100`. The name in
+      Canonical's charm for the line `save` in `server-settings`.

@@ -1,6 +1,9 @@
 //! The beginning of every run of the charm.
 
-use crate::{apply, observe, tls, unit::context::Context};
+use crate::{
+    apply, observe, settings, tls,
+    unit::{context::Context, note::Note},
+};
 use juju::{Environment, HookTools};
 
 /// Reads Juju's state and prepares the storage.
@@ -11,7 +14,9 @@ use juju::{Environment, HookTools};
 pub async fn run(env: Environment, tools: HookTools) -> anyhow::Result<Context> {
     let (mut ctx, rest) = observe::read_juju(env, tools).await?;
     apply::prepare_storage(&mut ctx).await;
-    ctx.rejected_options.extend(tls::check_extra_hosts(&ctx));
+    ctx.option_notes
+        .extend(tls::check_extra_hosts(&ctx).map(Note::rejected));
     observe::read_rest(&mut ctx, rest).await;
+    settings::modules::check(&mut ctx).await;
     Ok(ctx)
 }

@@ -14,6 +14,7 @@ pub mod dispatch;
 mod former_paths;
 mod install;
 pub mod observe;
+pub mod package;
 pub mod pods;
 pub mod reconcile;
 pub mod relations;

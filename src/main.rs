@@ -10,7 +10,7 @@ use juju::Environment;
 use valkey_operator::{
     actions,
     daemons::{backups, offline, watcher},
-    dispatch,
+    dispatch, package,
     unit::logging::{self, Output},
 };
 
@@ -67,6 +67,11 @@ enum Command {
     Plan,
     /// Checks the whole set and says OK, DEGRADED or FAIL; run it through `juju exec`.
     Verify,
+    /// Writes the charm for machines, with this program in it, for `juju-local deploy` or `juju deploy`.
+    WriteCharm {
+        /// A new directory.
+        directory: PathBuf,
+    },
 }
 
 fn main() -> ExitCode {
@@ -128,6 +133,9 @@ fn main() -> ExitCode {
             Some(Command::Promotable { file }) => Box::pin(offline::promotable::run(&file))
                 .await
                 .map(|()| ExitCode::SUCCESS),
+            Some(Command::WriteCharm { directory }) => {
+                package::write_charm(&directory).map(|()| ExitCode::SUCCESS)
+            }
             Some(Command::Plan) => Box::pin(dispatch::explain(Environment::from_process()?))
                 .await
                 .map(|()| ExitCode::SUCCESS),

@@ -113,6 +113,7 @@ pub(crate) async fn run_with(
     if !leaving {
         place::publish(ctx).await;
         notes.extend(users::added::reconcile(ctx, &seen).await);
+        notes.extend(settings::further::reconcile(ctx, &seen).await);
         notes.extend(settings::manual::check(ctx, &seen).await);
         notes.extend(limit_memory(ctx, &seen).await);
         notes.extend(data::files::reconcile(ctx, &seen).await);

@@ -384,3 +384,91 @@ fn juju_deploys_the_machine_archive_and_refuses_the_kubernetes_one() {
     let settled = model.settled(1, A_UNIT * 2);
     assert_eq!(settled.primary.name, format!("{APPLICATION}/0"));
 }
+
+/// Runs the commands of a section of `docs/how-to/install.md` in `place`, and returns what the last one prints.
+fn follow_guide(section: &str, place: &Path, model: &Model) -> String {
+    let page = fs::read_to_string(Path::new(ROOT).join("docs/how-to/install.md")).unwrap();
+    let section = page
+        .split("\n## ")
+        .find(|it| it.starts_with(section))
+        .unwrap();
+    let path = format!(
+        "{}:{}",
+        place.join("bin").display(),
+        std::env::var("PATH").unwrap()
+    );
+    let mut last = String::new();
+    // The programs are there already.
+    let commands = section.lines().filter_map(|line| line.strip_prefix("$ "));
+    for command in commands.filter(|it| !it.starts_with("cargo ") && !it.starts_with("sudo ")) {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", &command.replace("amd64", architecture())])
+            .current_dir(place);
+        let output = shell
+            .env("PATH", &path)
+            .env("JUJU_LOCAL_STATE", model.state())
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{command}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        last = String::from_utf8(output.stdout).unwrap();
+    }
+    last
+}
+
+#[test]
+fn the_files_of_a_release_alone_lead_to_three_units() {
+    let (place, model) = (testkit::charm::place("release"), Model::new());
+    let mut release = Command::new("scripts/release");
+    release
+        .current_dir(ROOT)
+        .arg("--programs")
+        .arg(testkit::programs::charm().parent().unwrap());
+    assert!(release.arg("--to").arg(&place).status().unwrap().success());
+    assert_eq!(fs::read_dir(&place).unwrap().count(), 4);
+    assert_eq!(
+        follow_guide("From the files", &place, &model).trim(),
+        "PONG"
+    );
+    model.settled(3, A_UNIT);
+}
+
+#[test]
+fn the_two_programs_alone_lead_to_three_units() {
+    let (place, model) = (testkit::charm::place("programs"), Model::new());
+    fs::create_dir_all(place.join("bin")).unwrap();
+    for program in [testkit::programs::charm(), testkit::programs::juju_local()] {
+        std::os::unix::fs::symlink(
+            &program,
+            place.join("bin").join(program.file_name().unwrap()),
+        )
+        .unwrap();
+    }
+    assert_eq!(follow_guide("With cargo", &place, &model).trim(), "PONG");
+    model.settled(3, A_UNIT);
+
+    let packed: BTreeMap<String, File> = read(&packed().machine).into_iter().collect();
+    let mut written = tree(&place.join("valkey-charm"));
+    written.remove("version").unwrap();
+    assert_eq!(
+        written.len(),
+        FILES.len() - 2,
+        "all but the version and the README"
+    );
+    for (name, file) in written {
+        assert!(
+            packed[&name] == file,
+            "{name} differs from that of the archive"
+        );
+    }
+    let again = Command::new(testkit::programs::charm())
+        .arg("write-charm")
+        .arg(&place)
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&again.stderr).contains("it has other files"));
+}

@@ -417,3 +417,15 @@ fn commands_that_select_no_test_are_found() {
         );
     }
 }
+
+#[test]
+fn every_allowed_setting_is_described() {
+    let page = read("docs/reference/settings.md");
+    for setting in valkey::configuration::ALLOWED {
+        assert!(
+            page.contains(&format!("`{}`", setting.name)),
+            "{}",
+            setting.name
+        );
+    }
+}

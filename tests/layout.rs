@@ -5,7 +5,8 @@
 use std::{fs, path::Path};
 
 /// The modules of `src/`. Each may use only those after it.
-const ORDER: [&str; 18] = [
+const ORDER: [&str; 19] = [
+    "package",
     "dispatch",
     "removal",
     "reconcile",

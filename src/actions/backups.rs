@@ -21,7 +21,7 @@ use crate::{
         },
     },
 };
-use backup::{Catalog, Moment, Store, parse_id};
+use backup::{Catalog, Moment, Store};
 use planner::{one_line, peer_data::UnitState};
 use workload::{Service, Workload, machine::now};
 
@@ -37,8 +37,13 @@ impl Parameters<'_> {
         self.0
             .get(name)?
             .as_str()
-            .map(str::trim)
+            .map(input::bare)
             .filter(|it| !it.is_empty())
+    }
+
+    fn is_latest(&self, name: &str) -> bool {
+        self.text(name)
+            .is_some_and(|it| matches!(input::keyword(it).as_str(), "latest" | "newest"))
     }
 
     fn id(&self) -> anyhow::Result<Option<Timestamp>> {
@@ -46,19 +51,21 @@ impl Parameters<'_> {
     }
 
     fn time(&self, name: &str) -> anyhow::Result<Option<Timestamp>> {
-        let id = self.text(name).map(parse_id);
+        let id = self
+            .text(name)
+            .map(|it| input::time(it).filter(|time| time.subsec_nanosecond() == 0));
         id.map(|it| {
             it.with_context(|| format!("parameter `{name}` must look like 2026-12-17T10:15:00Z"))
         })
         .transpose()
     }
 
-    fn restore(&self) -> anyhow::Result<Task> {
-        let moment = match (self.id()?, self.text("restore-to-time")) {
+    fn restore(&self, id: Option<Timestamp>) -> anyhow::Result<Task> {
+        let moment = match (id, self.text("restore-to-time")) {
             (Some(id), None) => return Ok(Task::Restore(id)),
-            (None, Some("latest")) => Moment::Latest,
+            (None, Some(_)) if self.is_latest("restore-to-time") => Moment::Latest,
             (None, Some(time)) => {
-                let time: Timestamp = time.parse().ok().context(
+                let time = input::time(time).context(
                     "parameter `restore-to-time` must be `latest` or a time with its zone, such as 2026-12-17T10:15:00Z",
                 )?;
                 Moment::At(Timestamp::from_second(time.as_second())?)
@@ -87,16 +94,19 @@ pub async fn run(
     let store = Store::open(&settings.location.with_path(parameters.text("path")))?;
     let task = match name {
         "create-backup" => Task::Create,
-        "restore" => parameters.restore()?,
-        "verify-backup" => {
-            let catalog = in_time(Catalog::default().update(&store)).await?;
-            let any = catalog.backups.iter().find(|it| it.bytes.is_some());
-            let newest = settings
-                .policy
-                .newest(&catalog, now())
-                .or(any)
-                .map(|it| it.id);
-            Task::Verify(parameters.id()?.or(newest).context("there is no backup")?)
+        "restore" | "verify-backup" => {
+            let is_restore = name == "restore";
+            let wants_newest = parameters.is_latest("backup-id")
+                || !is_restore && parameters.text("backup-id").is_none();
+            let id = if wants_newest {
+                Some(newest(&store, &settings).await?)
+            } else {
+                parameters.id()?
+            };
+            match id {
+                Some(id) if !is_restore => Task::Verify(id),
+                id => parameters.restore(id)?,
+            }
         }
         "delete-backup" => {
             ensure!(
@@ -123,6 +133,14 @@ pub async fn run(
         awaited: now().checked_add(wait)?,
     };
     report(ctx, &submit(ctx, workload, &request).await?).await
+}
+
+/// Returns the application's newest backup, or that of another one if it has none.
+async fn newest(store: &Store, settings: &Settings) -> anyhow::Result<Timestamp> {
+    let catalog = in_time(Catalog::default().update(store)).await?;
+    let any = catalog.backups.iter().find(|it| it.bytes.is_some());
+    let newest = settings.policy.newest(&catalog, now()).or(any);
+    Ok(newest.context("there is no backup")?.id)
 }
 
 async fn in_time<T>(
@@ -199,7 +217,17 @@ async fn report(ctx: &Context, job: &Job) -> anyhow::Result<Answer> {
     match (&job.request.task, job.backup) {
         (Task::Create, Some(id)) => {
             ctx.tools
-                .action_set(&[("backup-id", &id.to_string())])
+                .action_set(&[
+                    ("backup-id", &id.to_string()),
+                    (
+                        "status",
+                        if job.end.is_some() {
+                            "finished"
+                        } else {
+                            "in progress"
+                        },
+                    ),
+                ])
                 .await?;
         }
         (Task::Restore(id), _) if job.end.is_none() => {

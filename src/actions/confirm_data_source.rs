@@ -102,7 +102,7 @@ fn next_steps(seen: &Observation, unit: &UnitName) -> String {
         )
     };
     let members = seen.members();
-    let fence = planner::numbers::min_replicas_to_write(members.len());
+    let fence = seen.settings.fence(members.len());
     if fence > 0 {
         use std::fmt::Write as _;
         // Writing to a `String` cannot fail.

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use planner::{
     Observation,
-    numbers::{majority, min_replicas_to_write, tolerated_failures},
+    numbers::{majority, tolerated_failures},
 };
 
 /// How many more failures the application tolerates.
@@ -44,7 +44,7 @@ impl FaultTolerance {
             1 + replicas.count()
         });
         let sentinels_needed = majority(members.len());
-        let copies_needed = min_replicas_to_write(members.len()) + 1;
+        let copies_needed = seen.settings.fence(members.len()) + 1;
         Self {
             members: members.len(),
             sentinels,

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::warn;
 
+use crate::unit::secrets::unknown_key;
 use crate::{
     daemons::backups::memory_of,
     observe,
@@ -63,7 +64,10 @@ struct Imported {
 impl ImportRequest {
     fn read(parameters: &Map<String, Value>) -> Result<Self, String> {
         let text = |name: &str| {
-            let value = parameters.get(name).and_then(Value::as_str).map(str::trim);
+            let value = parameters
+                .get(name)
+                .and_then(Value::as_str)
+                .map(input::bare);
             value.filter(|value| !value.is_empty())
         };
         let is = |name: &str| parameters.get(name) == Some(&Value::Bool(true));
@@ -312,6 +316,11 @@ async fn login(ctx: &Context, secret: Option<&str>) -> anyhow::Result<Login> {
             let application = &ctx.juju.application;
             format!("cannot read the secret: run `juju grant-secret {uri} {application}`")
         })?;
+    if let Some(unknown) = unknown_key(&content, &["username", "password"]) {
+        ctx.tools
+            .action_log(&format!("Parameter `secret`: {unknown}"))
+            .await?;
+    }
     let password = content.0.get("password").cloned();
     let password = password.context("the secret has no key `password`")?;
     Ok(Login::new(content.0.get("username").cloned(), password))

@@ -14,8 +14,10 @@ pub mod import_data;
 pub mod pre_check;
 pub mod pre_refresh;
 pub mod probe;
+mod refusals;
 pub mod resume_refresh;
 pub mod status_detail;
+mod support_bundle;
 pub mod switchover;
 pub mod table;
 pub mod topology;
@@ -140,6 +142,7 @@ async fn run_action(
         "create-backup" | "list-backups" | "verify-backup" | "delete-backup" | "restore" => {
             Box::pin(backups::run(ctx, name, parameters)).await
         }
+        "create-support-bundle" => Box::pin(support_bundle::run(ctx)).await,
         "import-data" => Box::pin(import_data::run(ctx, parameters)).await,
         "rotate-client-passwords" => {
             let application = parameters.get("application").and_then(Value::as_str);

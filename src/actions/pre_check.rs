@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use planner::{
     self, Intent, Observation, Plan, Step, UnitName, invariants,
-    numbers::{majority, min_replicas_to_write},
+    numbers::majority,
     observation::{Lease, Role},
     peer_data::UnitState,
 };
@@ -201,7 +201,7 @@ fn check_remaining_units(seen: &Observation, remaining: &[UnitName], assessment:
         .collect();
     let copies = count - incomplete.len();
     // One of them is or becomes the primary. The others count for its write fence.
-    if copies < min_replicas_to_write(count) + 1 || (count > 1 && copies < 2) {
+    if copies < seen.settings.fence(count) + 1 || (count > 1 && copies < 2) {
         assessment.reasons.push(format!(
             "{copies} of the {count} remaining units would have all data; first bring back {}",
             incomplete.join(", ")

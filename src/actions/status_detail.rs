@@ -1,12 +1,14 @@
 //! Action `status-detail`: shows the details behind this unit's status.
 
+mod advice;
+
 use serde::Serialize;
 
 use crate::{
     data::stale_primary::StalePrimary, settings, status, unit::context::Context, users::server_file,
 };
 use planner::{
-    self, Observation, Reason, UnitName, invariants,
+    self, Observation, UnitName, invariants,
     observation::{Lease, Process, Role, Storage, Users},
     peer_data::{BootstrapReason, LockPurpose, UnitState},
     refresh::{self, Work},
@@ -14,6 +16,7 @@ use planner::{
 use valkey::configuration::{added_users, user_in};
 use workload::PreservedSet;
 
+use self::advice::advice;
 use super::{answer::Answer, table};
 
 /// The details behind a status.
@@ -37,6 +40,9 @@ pub struct Detail {
     /// What the user can do.
     pub advice: Vec<String>,
 }
+
+/// The name of the fact with what was refused to programs.
+pub(super) const REFUSED: &str = "Refused lately";
 
 /// The value of a list without entries.
 const NONE: &str = "none";
@@ -85,6 +91,16 @@ pub async fn of(ctx: &Context, seen: &Observation, preserved: &[PreservedSet]) -
     let backups = super::backups::detail(ctx).await;
     detail.facts.extend(backups.map(|it| ("Backups", it)));
     detail.facts.push(("Users", client_users(ctx).await));
+    let (refused, advice) = super::refusals::describe(ctx, seen).await;
+    detail.facts.push((
+        REFUSED,
+        if refused.is_empty() {
+            NONE.to_owned()
+        } else {
+            refused.join("; ")
+        },
+    ));
+    detail.advice.extend(advice);
     detail
 }
 
@@ -111,12 +127,27 @@ async fn detection(ctx: &Context) -> String {
 async fn client_users(ctx: &Context) -> String {
     let app = &ctx.juju.app;
     let mut users: Vec<String> = Vec::new();
+    let channels = |all: &str| {
+        if all.is_empty() {
+            String::new()
+        } else {
+            format!(", channels {all}")
+        }
+    };
     for (name, user) in &app.declared_users {
-        users.push(format!("{name} ({}, keys {})", user.role, user.keys));
+        users.push(format!(
+            "{name} ({}, keys {}{})",
+            user.role,
+            user.keys,
+            channels(&user.channels)
+        ));
     }
     for (name, user) in &app.client_users {
         let (application, keys) = (&user.application, &user.resource);
-        users.push(format!("{name} (application {application}, keys {keys})"));
+        users.push(format!(
+            "{name} (application {application}, keys {keys}{})",
+            channels(&user.channels)
+        ));
     }
     let file = server_file::read_server_users(ctx)
         .await
@@ -436,80 +467,6 @@ fn versions(seen: &Observation) -> String {
         mine
     } else {
         format!("{mine} ({})", others.join(", "))
-    }
-}
-
-/// Returns what the user can do about a reason, or `None` if the charm solves it.
-const fn advice(reason: &Reason) -> Option<&'static str> {
-    match reason {
-        Reason::NoStorage => {
-            Some("wait for the storage; if it is not attached, check `juju storage`")
-        }
-        Reason::StorageProblem(_) => {
-            Some("fix the problem in the message (owner, read-only, full) on the unit's machine")
-        }
-        Reason::Downgrade { .. } => Some(
-            "attach or install the version in the message or a newer one; the charm detects it automatically",
-        ),
-        Reason::NoServerBinary => {
-            Some("install Valkey on the unit's machine; the charm detects it automatically")
-        }
-        Reason::UsersUnreadable(_) => Some(
-            "grant the secret with `juju grant-secret`, or fix the secret that `system-users` names",
-        ),
-        Reason::ForeignData { needed: false, .. } => Some(
-            "use that data with action `confirm-data-source` on the leader, or remove this unit; its storage stays unchanged",
-        ),
-        Reason::ForeignData { .. } => Some(
-            "remove this unit; its storage stays unchanged. To use that data, deploy another application with it (`juju deploy --attach-storage`)",
-        ),
-        Reason::DataAway { .. } => Some(
-            "add a unit with the storage that has the data (`juju storage`, `juju add-unit --attach-storage`); if the storage is lost, start with an empty database with action `confirm-data-source` on the leader",
-        ),
-        Reason::DataLeftBehind(_) => Some(
-            "start with an empty database with action `confirm-data-source` on the leader (`empty=true`). Then start a Valkey server on the former volume, which still exists in Kubernetes, and import its data with action `import-data`",
-        ),
-        Reason::BestCopyMissing(_) => Some(
-            "bring the missing unit back; if that is impossible, choose another unit's data with action `confirm-data-source` on the leader",
-        ),
-        Reason::TooFewSentinels { .. } => Some(
-            "bring the missing units back; remove those that will not come back with `juju remove-unit --force`, and see action `confirm-data-source`",
-        ),
-        Reason::NoPrimary => Some(
-            "if this persists, check the Sentinels with action `show-topology`; after a full outage, choose the data with action `confirm-data-source`",
-        ),
-        Reason::Paused(_) => Some(
-            "check the refreshed units; then run action `resume-refresh`, or go back with the command from `pre-refresh-check`",
-        ),
-        Reason::NoTarget(_) => Some("check with action `show-topology` why no replica is in sync"),
-        Reason::LastCopy(_) => Some(
-            "add or repair a unit, so that it can copy the data; `juju remove-unit --force` discards the data",
-        ),
-        Reason::HidesData { .. } => Some(
-            "raise option `databases` again, or stop using the higher databases and empty them",
-        ),
-        Reason::DiskTrouble(_) => {
-            Some("free disk space or repair the disk; check the server's log")
-        }
-        Reason::Detached => Some("attach storage to start the unit again, or remove the unit"),
-        Reason::ServerSilent(_) => {
-            Some("if this persists, check the server's log on the unit's machine")
-        }
-        Reason::Lock { .. }
-        | Reason::LeaseHeld(_)
-        | Reason::CopyAwaited(_)
-        | Reason::BootstrapUnitNotReady(_)
-        | Reason::LeaseUnavailable => {
-            Some("if this persists, check the unit in the message with `juju status`")
-        }
-        Reason::NoPeerRelation
-        | Reason::NotBootstrapped
-        | Reason::Loading(_)
-        | Reason::Syncing { .. }
-        | Reason::Discovery { .. }
-        | Reason::FailingOver
-        | Reason::Degraded(_)
-        | Reason::Leaving => None,
     }
 }
 

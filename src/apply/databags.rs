@@ -65,7 +65,10 @@ pub(super) async fn set_state(ctx: &mut Context, state: UnitState) -> anyhow::Re
     let with_tls = ctx.juju.mine.tls.then_some(SERVER_TLS_PORT);
     let sentinel = ctx.juju.mine.trusts.is_some().then_some(SENTINEL_TLS_PORT);
     let with_tls = with_tls.into_iter().chain(sentinel);
-    for port in [SERVER_PORT, SENTINEL_PORT].into_iter().chain(with_tls) {
+    let plain = [SERVER_PORT, SENTINEL_PORT]
+        .into_iter()
+        .filter(|_| !ctx.closes_plain_ports());
+    for port in plain.chain(with_tls) {
         match state {
             UnitState::Member => ctx.tools.open_port(PortRange::tcp(port)).await?,
             UnitState::Detached => ctx.tools.close_port(PortRange::tcp(port)).await?,

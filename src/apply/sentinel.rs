@@ -62,6 +62,10 @@ pub(super) async fn start_sentinel(
         stop_sentinel(ctx).await?;
     }
     let (tls, tls_digest) = peer_tls::of_sentinel(ctx, &workload).await;
+    anyhow::ensure!(
+        tls.is_some() || !ctx.closes_plain_ports(),
+        "cannot start Sentinel without a certificate while option tls-only is set"
+    );
     let settings = settings::sentinel(ctx, &workload, credentials, primary, quorum, tls)?;
     let fresh = new_epoch.is_some();
     // A link or a pipe in place of the file is not Sentinel's, and is replaced.

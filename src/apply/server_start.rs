@@ -29,7 +29,6 @@ use valkey::{
     Role, ServerClient, ValkeyError,
     configuration::{Persistence, StartFrom, databases_in, for_replay, without_tls},
     credentials::hexadecimal,
-    limits::SERVER_PORT,
 };
 use workload::{
     Backend as _, Complaint, DataPresence, Keep, Launch, Service, Workload, WorkloadError, machine,
@@ -47,6 +46,7 @@ pub(super) async fn start_server(
     let mut started = workload.start(Service::Server, &launch).await;
     if let Err(error) = &started
         && error.is_about_tls()
+        && !ctx.closes_plain_ports()
     {
         warn!(error = %error, "The server does not start with TLS; starting it without");
         let path = workload.layout().server_config();
@@ -178,6 +178,8 @@ pub async fn prepare_server(
         !is_ending,
         "the pod is ending; the next one starts the server"
     );
+    // A start by systemd has no hook that has checked them.
+    settings::modules::check(ctx).await;
     let binary = workload.server().await?;
     let layout = workload.layout().clone();
     let last = review(&workload).await?;
@@ -201,6 +203,11 @@ pub async fn prepare_server(
         settings.tls_file = Some(file);
         settings.peer_tls = peers;
     }
+    settings.options.tls_only = ctx.closes_plain_ports();
+    anyhow::ensure!(
+        settings.tls_file.is_some() || !settings.options.tls_only,
+        "cannot start the server without a certificate while option tls-only is set"
+    );
     settings.options.max_memory = memory::limit_at_start(ctx, &workload, &data).await?;
     let databases = known_databases(ctx, &workload, &last, &data, follow).await?;
     settings.options.databases = starting::databases(databases);
@@ -240,6 +247,7 @@ pub async fn prepare_server(
     workload
         .write(&layout.server_config(), text.as_bytes(), PRIVATE)
         .await?;
+    settings::further::record(&workload, ctx.options.further.live().into_keys().collect()).await?;
     mark_start(ctx, &workload, &data).await?;
     let is_lowered = Some(settings.options.databases) < databases.written_with;
     let start = LastStart {
@@ -256,8 +264,10 @@ pub async fn prepare_server(
     };
     start.write(&workload).await?;
     workload.begin_loading().await?;
-    let launch = settings::server_launch(binary.path, &layout)
-        .serving_on(ctx.juju.address.as_str(), SERVER_PORT);
+    let launch = settings::server_launch(binary.path, &layout).serving_on(
+        ctx.juju.address.as_str(),
+        settings.endpoint.for_peer(settings.options.tls_only).port(),
+    );
     let fingerprint = settings::fingerprint(&workload, Service::Server).await;
     let digest = settings::start_digest(&settings, fingerprint.as_deref());
     // Also store the digest next to the server: if systemd starts the server, no hook publishes the digest immediately.

@@ -46,6 +46,9 @@ pub(crate) struct Settings {
     pub location: Location,
     pub policy: Policy,
     pub databases: u32,
+    /// The lines with which a throw-away server loads the application's modules.
+    #[serde(default)]
+    pub modules: String,
     /// Memory of the server's machine or container.
     pub memory_bytes: Option<u64>,
 }

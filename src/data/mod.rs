@@ -7,3 +7,4 @@ pub(crate) mod last_start;
 pub(crate) mod memory;
 pub mod position;
 pub mod stale_primary;
+pub(crate) mod throwaway;

@@ -49,7 +49,7 @@ pub async fn reconcile(ctx: &Context) -> anyhow::Result<Vec<Note>> {
     let Some(workload) = ctx.workload.clone() else {
         return Ok(notes);
     };
-    let configured = Box::pin(configure(ctx, &workload)).await;
+    let configured = Box::pin(configure(ctx, &workload, &mut notes)).await;
     let mut note = None;
     let mut started = Ok(());
     if Settings::read(&workload).await.is_some()
@@ -89,9 +89,13 @@ pub async fn reconcile(ctx: &Context) -> anyhow::Result<Vec<Note>> {
 }
 
 /// Writes or removes the service's settings. Returns the application whose credentials are missing, if any.
-async fn configure(ctx: &Context, workload: &Workload) -> anyhow::Result<Option<String>> {
+async fn configure(
+    ctx: &Context,
+    workload: &Workload,
+    notes: &mut Vec<Note>,
+) -> anyhow::Result<Option<String>> {
     let known = Settings::read(workload).await;
-    let (provider, fields) = match given(ctx).await? {
+    let (provider, fields) = match given(ctx, notes).await? {
         Given::Nothing if known.is_some() => {
             apply::stop_backup(ctx).await?;
             State::remove(workload).await?;
@@ -106,6 +110,12 @@ async fn configure(ctx: &Context, workload: &Workload) -> anyhow::Result<Option<
     };
     let source = format!("{}-{deployment:.8}", ctx.juju.application);
     let mut policy = Policy::read(source, &ctx.juju.config).map_err(anyhow::Error::msg)?;
+    notes.extend(
+        policy
+            .doubt()
+            .filter(|_| ctx.juju.leader)
+            .map(Note::problem),
+    );
     policy
         .log_lag_max
         .take_if(|_| ctx.options.persistence != Persistence::Aof);
@@ -123,6 +133,7 @@ async fn configure(ctx: &Context, workload: &Workload) -> anyhow::Result<Option<
         location,
         policy,
         databases: ctx.options.databases,
+        modules: ctx.options.further.module_lines(),
         memory_bytes,
     };
     if known.as_ref() != Some(&settings) {
@@ -136,7 +147,7 @@ fn default_path(ctx: &Context) -> String {
     format!("{}/{}", ctx.env.model_name, ctx.juju.application)
 }
 
-async fn given(ctx: &Context) -> anyhow::Result<Given> {
+async fn given(ctx: &Context, notes: &mut Vec<Note>) -> anyhow::Result<Given> {
     if ctx.juju.related.is_none() {
         return Ok(Given::Unknown);
     }
@@ -151,9 +162,15 @@ async fn given(ctx: &Context) -> anyhow::Result<Given> {
         (None, None, _) => Ok(Given::Nothing),
         (None, Some((endpoint, provider)), None) => of_relation(ctx, endpoint, provider).await,
         (Some(secret), None, _) => {
-            let provider = json!(secret.0.get("provider").map_or("s3", |it| it.trim()));
-            let provider = serde_json::from_value(provider)
+            let provider = json!(input::keyword(
+                secret.0.get("provider").map_or("s3", String::as_str)
+            ));
+            let provider: Provider = serde_json::from_value(provider)
                 .map_err(|_| anyhow!("`provider` must be s3, azure or gcs"))?;
+            // It explains the errors that follow from it, such as those of Amazon for a store that was meant to be another one.
+            let unknown =
+                secrets::unknown_key(&secret, provider.keys()).filter(|_| ctx.juju.leader);
+            notes.extend(unknown.map(|it| Note::cause(format!("option `{OPTION}`: {it}"))));
             Ok(Given::Fields(provider, secret.0))
         }
         _ => bail!("there are several stores: keep one relation, or the option `{OPTION}`"),

@@ -38,6 +38,9 @@ pub async fn reconcile(
     let trouble = match publish(ctx, seen, services).await {
         Err(error) if ctx.tools.was_deposed() => return Err(error),
         Err(error) => format!("{error:#}"),
+        Ok(()) if ctx.is_open() && ctx.closes_plain_ports() && seen.leader => {
+            "no access with option tls-only".to_owned()
+        }
         // The leader says it for all units.
         Ok(()) if ctx.juju.redis_relations.is_empty() || ctx.is_open() || !seen.leader => {
             return Ok(None);

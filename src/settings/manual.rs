@@ -11,7 +11,7 @@ use crate::{
     unit::{connections::server_client, context::Context, note::Note},
 };
 use planner::Observation;
-use valkey::configuration::{PeerTls, tls_settings};
+use valkey::configuration::{Allowed, PeerTls, tls_settings};
 use workload::{Backend as _, Workload};
 
 /// The settings of a server when the charm saw it for the first time after its start.
@@ -44,6 +44,7 @@ async fn changed_settings(ctx: &Context) -> anyhow::Result<Vec<String>> {
     let server = server_client(&ctx.juju.address, ctx.require_credentials()?).await?;
     let run_id = server.info().await?.run_id;
     let managed = settings::wanted(ctx).await.runtime;
+    let given = ctx.options.further.live();
     let path = Path::new("");
     let peers = PeerTls {
         authorities: path.into(),
@@ -53,6 +54,8 @@ async fn changed_settings(ctx: &Context) -> anyhow::Result<Vec<String>> {
     let of_tls = tls_settings(path, Some(&peers), None, 0);
     let is_operational = |name: &str| {
         of_tls.iter().any(|(it, _)| *it == name)
+            || name == "port"
+            || Allowed::named(name).is_some_and(|it| given.contains_key(it.name))
             || OPERATIONAL.iter().any(|part| name.contains(part))
     };
     let mut now = server.config_get(&["*"]).await?;

@@ -1,6 +1,8 @@
 //! Derives the settings of the server and of Sentinel from the options and the charm's state.
 
+pub(crate) mod further;
 pub(crate) mod manual;
+pub(crate) mod modules;
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
@@ -236,7 +238,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
         .map(|sample| start_digest(sample, started_as.as_deref()))
         .unwrap_or_default();
     let is_closed = backup_files::is_closed(ctx.workload.as_ref()).await;
-    let pause = ctx.pause;
+    let (pause, unfenced) = (ctx.pause, !ctx.options.write_fence);
     match (&ctx.option_problem, &ctx.juju.mine.settings) {
         (Some(problem), running) => Settings {
             down_after_ms,
@@ -245,6 +247,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
             problems: vec![problem.clone()],
             databases: None,
             pause,
+            unfenced,
         },
         (None, _) => Settings {
             down_after_ms,
@@ -259,6 +262,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
             problems: Vec::new(),
             databases: Some(ctx.options.databases),
             pause,
+            unfenced,
         },
     }
 }

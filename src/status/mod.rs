@@ -59,7 +59,7 @@ pub(crate) fn without_server(notes: &[Note]) -> Option<Status> {
 
 /// Returns the notes on how the application is set up. What stays for good, only the leader shows.
 pub(crate) fn of_deployment(ctx: &Context, seen: &Observation) -> Vec<Note> {
-    let mut notes: Vec<Note> = ctx.rejected_options.iter().map(Note::rejected).collect();
+    let mut notes = ctx.option_notes.clone();
     notes.extend(
         ctx.option_problem
             .iter()

@@ -62,6 +62,7 @@ pub(super) async fn ensure_authority(ctx: &mut Context) -> anyhow::Result<()> {
         }
     };
     ctx.juju.app_wanted.tls = Some(peer_data::Tls {
+        only: ctx.juju.app_wanted.tls.as_ref().is_some_and(|tls| tls.only),
         authority: authority.certificate,
         secret: id.within_model(),
         others: others.unwrap_or_default(),

@@ -22,6 +22,7 @@ use tokio_rustls::rustls::{
 };
 use x509_parser::{extensions::GeneralName, pem::Pem};
 
+use crate::unit::limits::EXTRA_NAMES_MAX;
 use crate::unit::limits::{AUTHORITY_DAYS, CERTIFICATE_DAYS, CERTIFICATE_RENEWAL_DAYS};
 
 /// Seconds of a day.
@@ -319,14 +320,13 @@ fn parameters(name: &str, now: Timestamp, days: i64) -> anyhow::Result<Certifica
     Ok(wanted)
 }
 
-/// Returns the names and addresses in a list with commas, and the parts that are neither. `{unit}` stands for the number
+/// Returns the names and addresses at the beginning of a list, and the parts that are neither. `{unit}` stands for the number
 /// of the `unit`.
 #[must_use]
 pub fn hosts_in<'a>(list: &'a str, unit: &str) -> (BTreeSet<String>, Vec<&'a str>) {
     let number = unit.rsplit('/').next().unwrap_or_default();
     let (mut hosts, mut invalid) = (BTreeSet::new(), Vec::new());
-    let parts = list.split(',').map(str::trim);
-    for part in parts.filter(|part| !part.is_empty()) {
+    for part in input::list(list).take(EXTRA_NAMES_MAX) {
         match host(&part.replace("{unit}", number)) {
             Some(host) => _ = hosts.insert(host),
             None => invalid.push(part),
@@ -456,11 +456,11 @@ mod tests {
 
     #[test]
     fn invalid_hosts_are_named_and_the_others_are_used() {
-        let list = " DB-{unit}.Example.com., *.example.com,,10.0.0.{unit} ,FD00:0::1, a b, 10.0.0.256, *, x..y, -a,{unit}";
+        let list = " DB-{unit}.Example.com., *.example.com,,10.0.0.{unit} FD00:0::1, a/b, 10.0.0.256, *, x..y, -a,{unit}";
         let (hosts, invalid) = hosts_in(list, "valkey/12");
         let expected = ["*.example.com", "10.0.0.12", "db-12.example.com", "fd00::1"];
         assert_eq!(hosts, expected.map(str::to_owned).into());
-        assert_eq!(invalid, ["a b", "10.0.0.256", "*", "x..y", "-a", "{unit}"]);
+        assert_eq!(invalid, ["a/b", "10.0.0.256", "*", "x..y", "-a", "{unit}"]);
         let authority = Authority::create("Valkey x", None, at(0)).unwrap();
         let text = authority.issue("valkey/12", &hosts, at(0)).unwrap();
         assert_eq!(Certificate::read(&text).unwrap().hosts, hosts);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tracing::info;
 
+use crate::unit::secrets::unknown_key;
 use crate::unit::{
     context::{Context, PRIVATE, shown, unix_now},
     limits::REPLACEMENT_SECONDS,
@@ -182,6 +183,8 @@ async fn chosen_key(
     let key = match read_named(ctx, option).await {
         Ok(None) => return Ok(None),
         Ok(Some(secret)) => {
+            let unknown = unknown_key(&secret, &["private-key"]);
+            notes.extend(unknown.map(|it| Note::problem(format!("option `{option}`: {it}"))));
             let key = secret
                 .get("private-key")
                 .and_then(certificate::private_key_in);

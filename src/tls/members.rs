@@ -2,7 +2,7 @@
 //!
 //! To change to it, every server and Sentinel first accepts TLS and trusts the authorities of all others. Then the leader
 //! decides, and each unit changes its own server and Sentinel. They change back in the reverse order. The ports without TLS
-//! stay open, so a change that was interrupted can always be continued or undone.
+//! stay open meanwhile, so a change that was interrupted can always be continued or undone.
 
 use std::time::Duration;
 
@@ -125,7 +125,7 @@ pub(super) async fn publish(
             Recheck::AtOnce,
         ));
     }
-    Ok(())
+    super::plain_ports::reconcile(ctx, seen, phase, notes).await
 }
 
 /// Returns whether the local Sentinel uses no TLS any more. Until then, the next hook restarts it.

@@ -5,7 +5,8 @@
 //! one from there as soon as there is one. Related applications change to TLS once all servers that answer accept it,
 //! and the servers stop to accept it only after the applications have changed back.
 //!
-//! Between the units, [`members`] switches TLS on and off. `transfer` brings the authorities of clients' certificates.
+//! Between the units, [`members`] switches TLS on and off. `plain_ports` closes the ports without TLS.
+//! `transfer` brings the authorities of clients' certificates.
 
 pub mod announcement;
 mod authority;
@@ -14,6 +15,7 @@ mod deadline;
 mod issuer;
 pub mod members;
 pub(crate) mod peer_tls;
+mod plain_ports;
 mod server;
 mod term;
 mod transfer;

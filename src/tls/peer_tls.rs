@@ -114,8 +114,14 @@ pub async fn of_sentinel(ctx: &Context, workload: &Workload) -> (Option<Sentinel
         // Sentinel would not start. Until a hook has written the file, it shows the server's certificate.
         peers.client_file.clone_from(&file);
     }
-    let digest = digest(&[&certificate, &authorities, &client, &peers.on.to_string()]);
-    (Some(SentinelTls { file, peers }), digest)
+    let only = ctx.closes_plain_ports();
+    let mode = if only {
+        "only".to_owned()
+    } else {
+        peers.on.to_string()
+    };
+    let digest = digest(&[&certificate, &authorities, &client, &mode]);
+    (Some(SentinelTls { file, peers, only }), digest)
 }
 
 /// Returns whether the local Sentinel was started with the files and ports that it has to use now.

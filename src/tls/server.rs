@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use tracing::{info, warn};
 
+use crate::unit::limits::EXTRA_NAMES_MAX;
 use crate::unit::{
     connections::server_client,
     context::{Context, PRIVATE, shown},
@@ -275,6 +276,12 @@ pub(super) fn extra_hosts(ctx: &Context) -> (BTreeSet<String>, Vec<&str>) {
 
 /// Returns what is wrong with option `certificate-extra-sans`.
 pub(crate) fn check_extra_hosts(ctx: &Context) -> Option<String> {
+    let list = ctx.juju.config.get("certificate-extra-sans")?.as_str()?;
+    if input::list(list).nth(EXTRA_NAMES_MAX).is_some() {
+        return Some(format!(
+            "cannot use all of option `certificate-extra-sans`: only the first {EXTRA_NAMES_MAX} names count; use a wildcard"
+        ));
+    }
     let (_, invalid) = extra_hosts(ctx);
     let invalid = (!invalid.is_empty()).then(|| shown(&invalid.join(", ")))?;
     Some(format!(

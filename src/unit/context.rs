@@ -12,7 +12,7 @@ use valkey::{
 };
 use workload::{Workload, machine};
 
-use super::{juju_state::JujuState, limits::SHOWN_MAX};
+use super::{juju_state::JujuState, limits::SHOWN_MAX, note::Note};
 
 /// Endpoint of the peer relation.
 pub const PEERS: &str = "valkey-peers";
@@ -53,8 +53,8 @@ pub struct Context {
     pub lease_refused: Option<String>,
     /// Sentinels that this run has reset and that have not rediscovered all members yet.
     pub unproven: Unproven,
-    /// Why other options cannot be applied, or parts of them.
-    pub rejected_options: Vec<String>,
+    /// What was found while reading the other options: why one cannot be applied, or may not mean what people think.
+    pub option_notes: Vec<Note>,
     /// The secret with the passwords, once it exists.
     pub users_secret: Option<UsersSecret>,
     /// Passwords from option `system-users` that differ from those in use. Only the leader knows them.
@@ -66,7 +66,7 @@ impl Context {
     #[must_use]
     pub fn new(env: Environment, tools: HookTools, juju: JujuState) -> Self {
         let network = Network::of_unit(&juju.address);
-        let (options, option_problem) = match Options::from_config(&juju.config) {
+        let (mut options, option_problem) = match Options::from_config(&juju.config) {
             Ok(options) => (options, None),
             // The other options keep their effect, also on a server that starts now.
             Err(problem) => {
@@ -75,6 +75,14 @@ impl Context {
                 (valid.unwrap_or_default(), Some(problem.to_string()))
             }
         };
+        let units = juju
+            .peers
+            .values()
+            .map(|unit| &unit.data)
+            .chain([&juju.mine]);
+        if planner::tls::is_compulsory(options.tls_only, juju.app.tls.as_ref(), units) {
+            (options.tls, options.peer_tls) = (true, true);
+        }
         let pause = option_text(&juju.config, "pause-after-unit-refresh");
         let invalid_pause = pause.as_ref().err().map(ToString::to_string);
         Self {
@@ -90,7 +98,7 @@ impl Context {
             workload: None,
             lease_refused: None,
             unproven: Unproven::default(),
-            rejected_options: Vec::from_iter(invalid_pause),
+            option_notes: Vec::from_iter(invalid_pause.map(Note::rejected)),
             users_secret: None,
             requested_credentials: None,
         }
@@ -121,6 +129,11 @@ impl Context {
     /// Returns whether this unit is a pod with its storage attached.
     pub(crate) fn is_pod(&self) -> bool {
         self.workload.as_ref().is_some_and(|it| it.kind().is_pod())
+    }
+
+    /// Returns whether this unit's server and Sentinel must have no port without TLS.
+    pub(crate) fn closes_plain_ports(&self) -> bool {
+        planner::tls::closes_plain_ports(self.options.tls_only, self.juju.app.tls.as_ref())
     }
 
     /// Returns whether everybody may use the servers, because an application is related that sends no password.

@@ -485,3 +485,16 @@ pub const FLOW_CONTROL_PAUSE: Duration = FROZEN_PERIOD;
 
 /// Shortest time between two warnings about that, so that a long overload does not fill the log.
 pub const FLOW_CONTROL_REPORT: Duration = Duration::from_secs(60);
+
+/// Maximum size of all declared users, in bytes. They are one value of the peer relation's data, which may have 64 KiB.
+pub const DECLARED_BYTES_MAX: usize = 56 * 1024;
+
+/// Maximum number of names in option `certificate-extra-sans`. OpenSSL's clients refuse certificates above 100 KiB, and
+/// public authorities allow 100 names.
+pub const EXTRA_NAMES_MAX: usize = 250;
+
+/// How long `status-detail` shows that something was refused, in seconds.
+pub const REFUSAL_AGE_MAX_S: u64 = 24 * 3600;
+
+/// Number of refusals that `status-detail` shows.
+pub const REFUSALS_SHOWN_MAX: usize = 10;

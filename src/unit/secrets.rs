@@ -19,7 +19,7 @@ pub struct SecretProblem {
 
 pub(crate) fn secret_in<'a>(ctx: &'a Context, option: &str) -> Option<&'a str> {
     let value = ctx.juju.config.get(option);
-    let uri = value.and_then(serde_json::Value::as_str);
+    let uri = value.and_then(serde_json::Value::as_str).map(input::bare);
     uri.filter(|uri| !uri.is_empty())
 }
 
@@ -80,4 +80,20 @@ pub(crate) async fn put_secret(
         ..spec
     };
     ctx.tools.secret_add(&spec).await
+}
+
+/// Says which key of a secret is not among the `known` ones. Values are never repeated.
+pub(crate) fn unknown_key(content: &SecretContent, known: &[&str]) -> Option<String> {
+    let key = content
+        .0
+        .keys()
+        .find(|key| !known.contains(&key.as_str()))?;
+    let suggestion = match input::suggestion(key, known.iter().copied()) {
+        none if none.is_empty() => format!("; the keys are {}", known.join(", ")),
+        near => near,
+    };
+    Some(format!(
+        "the key `{}` has no effect{suggestion}",
+        super::context::shown(key)
+    ))
 }

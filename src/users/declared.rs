@@ -9,11 +9,13 @@ use tracing::warn;
 
 use crate::unit::{
     context::Context,
-    limits::{DECLARED_NAME_MAX, DECLARED_PASSWORD_MIN, DECLARED_USERS_MAX},
+    limits::{DECLARED_BYTES_MAX, DECLARED_USERS_MAX},
+    note::Note,
     secrets::{SecretProblem, read_named},
 };
 use planner::peer_data::DeclaredUser;
-use valkey::{Password, configuration::declared_user};
+
+use super::declaration::{doubt, user_in};
 
 /// Reads the declared users, as the leader. While the secret cannot be used, the users stay as they are.
 pub(super) async fn read(ctx: &mut Context) {
@@ -25,6 +27,10 @@ pub(super) async fn read(ctx: &mut Context) {
             let entries = secret.map(|secret| secret.0).unwrap_or_default();
             let (users, problems) = users_in(&entries, &ctx.juju.app.declared_users);
             ctx.juju.app_wanted.declared_users = users;
+            let doubts = entries
+                .iter()
+                .filter_map(|(name, text)| Some(format!("user {name}: {}", doubt(text)?)));
+            ctx.option_notes.extend(doubts.map(Note::problem));
             if problems.is_empty() {
                 return;
             }
@@ -39,7 +45,7 @@ pub(super) async fn read(ctx: &mut Context) {
             return;
         }
     };
-    ctx.rejected_options.push(problem);
+    ctx.option_notes.push(Note::rejected(problem));
 }
 
 /// Returns the users in a secret and what is wrong with the others, which stay as they were `before`.
@@ -55,6 +61,15 @@ fn users_in(
         } else {
             Err(format!("there are {DECLARED_USERS_MAX} users already"))
         };
+        let user = user.and_then(|user| {
+            let bytes =
+                serde_json::to_vec(&(&users, name, &user)).map_or(usize::MAX, |it| it.len());
+            (bytes <= DECLARED_BYTES_MAX)
+                .then_some(user)
+                .ok_or_else(|| {
+                    format!("all users together may have {DECLARED_BYTES_MAX} characters")
+                })
+        });
         match user {
             Ok(user) => {
                 users.insert(name.clone(), user);
@@ -68,55 +83,10 @@ fn users_in(
     (users, problems)
 }
 
-/// Reads a user such as `password=… role=read-only keys=shop:*`. The error never repeats the text.
-fn user_in(name: &str, text: &str) -> Result<DeclaredUser, String> {
-    if ["charmed-", "relation-"]
-        .iter()
-        .any(|own| name.starts_with(own))
-    {
-        return Err("only the charm creates users with such a name".to_owned());
-    }
-    if name.len() > DECLARED_NAME_MAX {
-        return Err(format!(
-            "its name is longer than {DECLARED_NAME_MAX} characters"
-        ));
-    }
-    let (mut passwords, mut roles, mut keys) = (Vec::new(), Vec::new(), Vec::new());
-    for word in text.split_whitespace() {
-        match word.split_once('=') {
-            Some(("password", text)) => {
-                let password = Password::new(text).map_err(|error| error.to_string())?;
-                if text.len() < DECLARED_PASSWORD_MIN {
-                    return Err(format!(
-                        "its password needs at least {DECLARED_PASSWORD_MIN} random characters"
-                    ));
-                }
-                passwords.push(password.sha256_hex());
-            }
-            Some(("role", text)) => roles.push(text),
-            Some(("keys", text)) => keys.push(text),
-            _ => return Err("expected `password=… role=… keys=…`".to_owned()),
-        }
-    }
-    if !(1..=2).contains(&passwords.len()) || roles.len() > 1 {
-        return Err("expected one role, and one or two passwords".to_owned());
-    }
-    let user = DeclaredUser {
-        role: roles.pop().unwrap_or("read-write").to_owned(),
-        keys: if keys.is_empty() {
-            "*".to_owned()
-        } else {
-            keys.join(" ")
-        },
-        passwords,
-    };
-    declared_user(name, &user.passwords, &user.role, &user.keys).map_err(|it| it.to_string())?;
-    Ok(user)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use valkey::Password;
 
     const PASSWORD: &str = "0123456789abcdefghij";
 
@@ -146,8 +116,8 @@ mod tests {
             ("shop", PASSWORD, Err("expected `password=")),
             (
                 "shop",
-                "Password=0123456789abcdefghij",
-                Err("expected `password="),
+                "passwort=0123456789abcdefghij",
+                Err("did you mean `password`"),
             ),
             (
                 "shop",

@@ -8,7 +8,7 @@ use crate::unit::{
     context::Context,
 };
 use planner::{Observation, UnitName};
-use valkey::configuration::{client_user, sentinel_client_user};
+use valkey::configuration::{client_user_with_channels, sentinel_client_user};
 
 /// Adds a user to the servers and Sentinels of all members that answer.
 pub(crate) async fn give_user(
@@ -16,9 +16,9 @@ pub(crate) async fn give_user(
     seen: &Observation,
     name: &str,
     passwords: &[String],
-    resource: &str,
+    [resource, channels]: [&str; 2],
 ) -> anyhow::Result<()> {
-    let on_server = client_user(name, passwords, resource)?;
+    let on_server = client_user_with_channels(name, passwords, resource, channels)?;
     give_to_all(
         ctx,
         seen,

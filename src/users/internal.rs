@@ -4,6 +4,7 @@
 use anyhow::Context as _;
 use tracing::warn;
 
+use crate::unit::note::Note;
 use crate::{
     data::position,
     unit::{
@@ -157,7 +158,7 @@ async fn find_requested(ctx: &mut Context) {
         Ok(wanted) => ctx.requested_credentials = Some(wanted).filter(|wanted| *wanted != current),
         // Running processes keep their current passwords.
         Err(error) if error.is::<SecretProblem>() => {
-            ctx.rejected_options.push(format!("{error:#}"));
+            ctx.option_notes.push(Note::rejected(format!("{error:#}")));
         }
         Err(error) => {
             warn!(
@@ -189,10 +190,11 @@ pub(crate) async fn with_system_users(
             .find(|user| user.name() == key || format!("{}-password", user.name()) == *key);
         let Some(user) = user else {
             return Err(problem(format!(
-                "the secret names the unknown user `{key}`: remove it with `juju update-secret`"
+                "the secret names the unknown user `{key}`: remove it with `juju update-secret`{}",
+                input::suggestion(key, InternalUser::ALL.map(InternalUser::name))
             )));
         };
-        let password = Password::new(value.clone())
+        let password = Password::new(input::bare(value))
             .map_err(|error| problem(format!("the password of `{key}` is invalid: {error}")))?;
         credentials.set_password(user, password);
     }

@@ -9,10 +9,10 @@ use crate::unit::{
     context::{Context, PRIVATE},
 };
 use valkey::{
-    Credentials,
+    Credentials, Version,
     configuration::{
         added_users, hashes_in, sentinel_client_user, sentinel_declared_user, sentinel_users,
-        user_in, with_added_users,
+        user_in, with_added_users, with_primary_commands,
     },
 };
 use workload::{Backend as _, Workload};
@@ -62,16 +62,29 @@ pub async fn reconcile_sentinel_users(ctx: &Context) -> anyhow::Result<()> {
         .await
         .context("cannot list the users of Sentinel")?;
     let kept = kept_sentinel_users(ctx, credentials, ctx.accepted_credentials());
+    // Only the running Sentinel gets these rules. The next one may be of an older version, which would not start with them.
+    let for_8 = with_primary_commands(&kept);
+    let has_8 = for_8 != kept && sentinel.version().await? >= Some(Version::new(8, 0, 0));
+    let is_older =
+        |line: &str| line.contains("sentinel|masters") && !line.contains("sentinel|primaries");
+    let lacks_8 = has_8
+        && listed
+            .lines()
+            .any(|line| is_older(line) && !added_users(line).contains(&line));
     let text = with_added_users(&kept, &added_users(&listed));
     let file = read_sentinel_users(&workload).await?;
     let login = |line| (user_in(line), hashes_in(line));
     let running: BTreeSet<_> = listed.lines().map(login).collect();
     let ended = users_to_delete(ctx, &file, &listed).await;
-    if file == text && ended.is_empty() && text.lines().all(|line| running.contains(&login(line))) {
+    if !lacks_8
+        && file == text
+        && ended.is_empty()
+        && text.lines().all(|line| running.contains(&login(line)))
+    {
         return Ok(());
     }
     sentinel
-        .set_users(&kept)
+        .set_users(if has_8 { &for_8 } else { &kept })
         .await
         .context("cannot set the users of Sentinel")?;
     for name in ended {

@@ -12,8 +12,8 @@ use planner::peer_data::DeclaredUser;
 use valkey::{
     Credentials, ServerClient, ValkeyError,
     configuration::{
-        DEFAULT_USER, added_users, client_user, declared_user, is_client_user, is_declared,
-        open_default_user, server_users, user_in, with_added_users,
+        DEFAULT_USER, added_users, client_user_with_channels, declared_user_with_channels,
+        is_client_user, is_declared, open_default_user, server_users, user_in, with_added_users,
     },
 };
 use workload::{Backend as _, Workload};
@@ -139,7 +139,9 @@ pub fn kept_users_with(
     let mut text = server_users(current, other);
     for (name, user) in &context.juju.app_wanted.client_users {
         // The leader has checked the pattern before.
-        if let Ok(line) = client_user(name, &user.passwords, &user.resource) {
+        if let Ok(line) =
+            client_user_with_channels(name, &user.passwords, &user.resource, &user.channels)
+        {
             text.push_str(&line);
             text.push('\n');
         }
@@ -148,7 +150,14 @@ pub fn kept_users_with(
         text = text.replacen(DEFAULT_USER, &open_default_user(), 1);
     }
     with_declared_users(context, text, |name, user| {
-        declared_user(name, &user.passwords, &user.role, &user.keys).ok()
+        declared_user_with_channels(
+            name,
+            &user.passwords,
+            &user.role,
+            &user.keys,
+            &user.channels,
+        )
+        .ok()
     })
 }
 

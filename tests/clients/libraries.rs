@@ -141,11 +141,7 @@ impl Recipe {
         if self.install == JAVA {
             fs::write(place.join("pom.xml"), pom(self.name)).unwrap();
         }
-        let mark = place.join(".installed");
-        if fs::read_to_string(&mark).ok().as_deref() != Some(self.install) {
-            sh(&place, self.install);
-            fs::write(&mark, self.install).unwrap();
-        }
+        install(&place, self.install);
         let (section, words) = self.instead_of.unwrap_or((self.name, &[]));
         let [program, changes] = blocks(page, section);
         let mut code = program.to_owned();
@@ -167,6 +163,16 @@ impl Recipe {
             place,
             run: self.run,
         }
+    }
+}
+
+/// Runs a script that installs libraries in a directory, unless it has run there before.
+pub fn install(place: &Path, script: &str) {
+    fs::create_dir_all(place).unwrap();
+    let mark = place.join(".installed");
+    if fs::read_to_string(&mark).ok().as_deref() != Some(script) {
+        sh(place, script);
+        fs::write(&mark, script).unwrap();
     }
 }
 

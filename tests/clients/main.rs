@@ -8,6 +8,7 @@
     reason = "tests panic on failure"
 )]
 
+mod frameworks;
 mod libraries;
 
 use std::{

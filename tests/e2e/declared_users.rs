@@ -127,7 +127,7 @@ fn declared_users_exist_everywhere_until_their_declaration_ends() {
         &[
             ("GET shop:1", true),
             ("SET shop:1 x", false),
-            ("CLIENT LIST", false),
+            ("SLOWLOG GET", false),
         ],
     );
     check(
@@ -136,7 +136,7 @@ fn declared_users_exist_everywhere_until_their_declaration_ends() {
         ADMIN,
         &[
             ("SET other x", true),
-            ("CLIENT LIST", true),
+            ("SLOWLOG GET", true),
             ("CONFIG GET *", false),
         ],
     );

@@ -231,3 +231,34 @@ fn logs_show_valkey_and_the_watcher_and_the_status_names_dns() {
         });
     }
 }
+
+#[test]
+fn pods_without_plain_ports_restart_a_killed_server() {
+    let model = Model::in_pods();
+    model.deploy(2, &[("tls-only", "true")]);
+    let closed = || {
+        model.wait_until("the plain ports are closed", A_UNIT * 3, || {
+            let is_open = |unit: &testkit::model::Unit| {
+                [6379, 26379]
+                    .iter()
+                    .any(|port| std::net::TcpStream::connect((unit.address, *port)).is_ok())
+            };
+            model
+                .units()
+                .into_iter()
+                .find(is_open)
+                .map_or(Ok(()), |unit| Err(format!("{unit:?}")))
+        });
+        model.settled(2, A_UNIT * 2)
+    };
+    model.settled(2, A_UNIT * 3);
+    let replica = closed().replicas.remove(0);
+    // The server ends without an answer.
+    let _ = model
+        .server(replica.address)
+        .unwrap()
+        .call(&["SHUTDOWN", "NOSAVE"]);
+    closed();
+    model.switch_over(None);
+    closed();
+}

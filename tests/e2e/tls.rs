@@ -1,6 +1,7 @@
 //! Clients can connect with TLS, and change to it and back while the application runs.
 
 mod issuers;
+mod only;
 
 use std::{
     collections::BTreeSet,

@@ -141,6 +141,7 @@ fn client_users() -> impl Strategy<Value = BTreeMap<String, ClientUser>> {
         word(),
     )
         .prop_map(|(resource, passwords, secret, tls_secret)| ClientUser {
+            channels: String::new(),
             application: "web".to_owned(),
             relation: "valkey-client:7".to_owned(),
             resource,
@@ -154,6 +155,7 @@ fn client_users() -> impl Strategy<Value = BTreeMap<String, ClientUser>> {
 
 fn declared_users() -> impl Strategy<Value = BTreeMap<String, DeclaredUser>> {
     let user = ("[a-z]{1,9}", "[!-~]{1,40}").prop_map(|(role, keys)| DeclaredUser {
+        channels: String::new(),
         role,
         keys,
         passwords: vec!["00".repeat(32)],
@@ -257,6 +259,7 @@ fn app_data() -> impl Strategy<Value = AppData> {
         any::<bool>(),
     )
         .prop_map(|(authority, secret, others, announced, members)| Tls {
+            only: false,
             authority,
             secret,
             others,

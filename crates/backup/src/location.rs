@@ -18,6 +18,48 @@ pub enum Provider {
     Gcs,
 }
 
+impl Provider {
+    /// Returns the keys that a secret with such a store can have.
+    #[must_use]
+    pub const fn keys(self) -> &'static [&'static str] {
+        match self {
+            Self::S3 => &[
+                "endpoint",
+                "bucket",
+                "path",
+                "region",
+                "access-key",
+                "secret-key",
+                "session-token",
+                "s3-uri-style",
+                "storage-class",
+                "tls-ca-chain",
+                "provider",
+            ],
+            Self::Azure => &[
+                "endpoint",
+                "container",
+                "path",
+                "storage-account",
+                "secret-key",
+                "connection-protocol",
+                "storage-class",
+                "tls-ca-chain",
+                "provider",
+            ],
+            Self::Gcs => &[
+                "endpoint",
+                "bucket",
+                "path",
+                "secret-key",
+                "storage-class",
+                "tls-ca-chain",
+                "provider",
+            ],
+        }
+    }
+}
+
 /// The proxies of a model.
 #[derive(Clone, Copy, Default)]
 pub struct Proxies<'a> {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use croner::Cron;
-use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -16,11 +16,43 @@ use crate::{Backup, Catalog, Log, Occasion, limits::LATE_AFTER_MAX};
 pub struct Schedule(String);
 
 impl Schedule {
+    fn read(text: &str) -> Self {
+        let text = input::words(input::bare(text))
+            .collect::<Vec<_>>()
+            .join(" ");
+        Self(match input::keyword(&text).as_str() {
+            "never" | "none" | "off" => String::new(),
+            "hourly" => "1h".to_owned(),
+            "daily" => "1d".to_owned(),
+            "weekly" => "7d".to_owned(),
+            _ => text,
+        })
+    }
+
+    /// Says what it means if people probably intend something else. Somebody may rely on that meaning, so it stays.
+    fn doubt(&self) -> Option<String> {
+        let first = self.after(Timestamp::UNIX_EPOCH)?;
+        let every = self.after(first)?.duration_since(first);
+        if self.0.contains(':') {
+            Some(format!(
+                "means every {every:#}; for a time of day, write a cron expression such as `30 2 * * *`"
+            ))
+        } else if self.0.split(' ').count() > 5
+            && input::duration(&self.0).is_none()
+            && every < SignedDuration::from_hours(1)
+        {
+            Some(format!(
+                "begins with seconds, and means every {every:#}; the usual form has five fields"
+            ))
+        } else {
+            None
+        }
+    }
+
     /// Returns the first time after `last`; `None` if there is none.
     #[must_use]
     pub fn after(&self, last: Timestamp) -> Option<Timestamp> {
-        if let Ok(span) = self.0.parse::<Span>() {
-            let interval = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+        if let Some(interval) = input::duration(&self.0) {
             return last
                 .checked_add(interval)
                 .ok()
@@ -68,13 +100,9 @@ impl Policy {
         let invalid =
             |name: &str, expected: &str| format!("invalid option `{name}`: expected {expected}");
         let schedule = |name| {
-            let text = options
-                .get(name)
-                .and_then(Value::as_str)
-                .unwrap_or_default()
-                .trim();
-            Some(Schedule(text.to_owned()))
-                .filter(|it| text.is_empty() || it.after(Timestamp::UNIX_EPOCH).is_some())
+            let text = options.get(name).and_then(Value::as_str);
+            Some(Schedule::read(text.unwrap_or_default()))
+                .filter(|it| it.0.is_empty() || it.after(Timestamp::UNIX_EPOCH).is_some())
                 .ok_or_else(|| {
                     invalid(
                         name,
@@ -102,6 +130,17 @@ impl Policy {
             keep_days: number("backup-keep-days", |_| true, "0 to 65535")?,
             log_lag_max: (lag > 0).then(|| Duration::from_secs(lag.into())),
         })
+    }
+
+    /// Says which schedule probably does not mean what people intend.
+    #[must_use]
+    pub fn doubt(&self) -> Option<String> {
+        let all = [
+            ("backup-schedule", &self.schedule),
+            ("backup-verify-schedule", &self.drill),
+        ];
+        all.iter()
+            .find_map(|(name, it)| Some(format!("option `{name}` {}", it.doubt()?)))
     }
 
     /// Returns the newest backup. One from a clock that was far ahead would stop the schedule, and does not count.
@@ -323,6 +362,33 @@ mod tests {
                     .map(|it| it.started)
                     .eq(expected.iter().copied().map(day)),
                 "{lag} {now}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_doubtful_schedule_keeps_its_meaning_and_gets_a_note() {
+        let next = |text| {
+            Schedule::read(text)
+                .after(Timestamp::UNIX_EPOCH)
+                .map(Timestamp::as_second)
+        };
+        for (text, seconds, doubt) in [
+            ("02:30:00", Some(9000), Some("every 2h 30m")),
+            ("0 * * ? * *", Some(60), Some("every 1m")),
+            ("'30  2 * * *'", Some(9000), None),
+            ("Daily", Some(86_400), None),
+            ("6H", Some(21_600), None),
+            ("never", None, None),
+        ] {
+            assert_eq!(next(text), seconds, "{text}");
+            let found = Schedule::read(text).doubt();
+            assert_eq!(found.is_some(), doubt.is_some(), "{text}");
+            assert!(
+                found
+                    .unwrap_or_default()
+                    .contains(doubt.unwrap_or_default()),
+                "{text}"
             );
         }
     }

@@ -307,7 +307,7 @@ pub(super) fn good_replicas(server: &Server) -> usize {
 #[must_use]
 pub(super) fn is_engaged(seen: &Observation, server: &Server, fence: usize) -> bool {
     let primary = server.role == super::observation::Role::Primary;
-    if !primary || server.min_replicas != Some(FENCE_ENGAGED) {
+    if !primary || seen.settings.unfenced || server.min_replicas != Some(FENCE_ENGAGED) {
         return false;
     }
     let good = good_replicas(server);

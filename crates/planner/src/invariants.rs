@@ -6,7 +6,7 @@ use super::{
     Plan,
     facts::Consensus,
     names::UnitName,
-    numbers::{min_replicas_to_write, sentinel_quorum},
+    numbers::sentinel_quorum,
     observation::{Known, Observation, Role, Seen},
     step::Step,
 };
@@ -135,7 +135,7 @@ fn server_violations(
     if server.priority == 0 {
         found.push(format!("{unit} is not promotable yet"));
     }
-    let fence = members.and_then(|all| u64::try_from(min_replicas_to_write(all.len())).ok());
+    let fence = members.and_then(|all| u64::try_from(seen.settings.fence(all.len())).ok());
     if server.min_replicas == Some(FENCE_ENGAGED) {
         found.push(format!(
             "{unit} refuses writes until the Sentinels confirm that it is the primary"

@@ -25,6 +25,7 @@ pub mod fast_failover;
 pub mod fence;
 mod former_names;
 pub mod frozen;
+pub mod further_settings;
 pub mod invariants;
 mod leader;
 pub mod limits;

@@ -107,6 +107,21 @@ pub struct Settings {
     /// After which units a refresh pauses.
     #[serde(default)]
     pub pause: crate::pause_option::Pause,
+    /// Whether a primary accepts writes however few replicas it has.
+    #[serde(default)]
+    pub unfenced: bool,
+}
+
+impl Settings {
+    /// Returns `min-replicas-to-write` for this number of `members`.
+    #[must_use]
+    pub const fn fence(&self, members: usize) -> usize {
+        if self.unfenced {
+            0
+        } else {
+            crate::numbers::min_replicas_to_write(members)
+        }
+    }
 }
 
 /// Whether the passwords of the internal users are available.

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use super::peer_values::patterns;
 use super::{
     names::UnitName,
     peer_values::{
@@ -58,8 +59,15 @@ pub struct DeclaredUser {
     #[serde(deserialize_with = "word")]
     pub role: String,
     /// Patterns of the keys and channels that it may use, separated by spaces.
-    #[serde(deserialize_with = "word")]
+    #[serde(deserialize_with = "patterns")]
     pub keys: String,
+    /// Further patterns of channels, separated by spaces.
+    #[serde(
+        default,
+        deserialize_with = "patterns",
+        skip_serializing_if = "String::is_empty"
+    )]
+    pub channels: String,
     /// SHA-256 hashes of the passwords that are accepted.
     pub passwords: Vec<String>,
 }
@@ -82,6 +90,22 @@ pub struct Tls {
     /// Whether the members connect to each other with TLS.
     #[serde(default)]
     pub members: bool,
+    /// Whether the members close their ports without TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only: bool,
+}
+
+/// What a unit says about the ports without TLS.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PlainPorts {
+    /// It may use those of the other members.
+    #[default]
+    Used,
+    /// Its server and Sentinel use only the others' ports for TLS.
+    Unused,
+    /// Its own ones may be closed as well.
+    Closed,
 }
 
 /// The user of a related application.
@@ -96,6 +120,13 @@ pub struct ClientUser {
     /// Pattern of the keys and channels that it may use.
     #[serde(deserialize_with = "word")]
     pub resource: String,
+    /// Further patterns of channels, separated by spaces.
+    #[serde(
+        default,
+        deserialize_with = "word",
+        skip_serializing_if = "String::is_empty"
+    )]
+    pub channels: String,
     /// SHA-256 hashes of the passwords that are accepted.
     pub passwords: Vec<String>,
     /// Juju's id of the secret with the user's name and password.
@@ -210,6 +241,9 @@ pub struct UnitData {
     /// Whether its server or Sentinel connects to other members with TLS.
     #[serde(default)]
     pub uses_tls: bool,
+    /// How far it is from having no ports without TLS.
+    #[serde(default)]
+    pub plain_ports: PlainPorts,
     /// The build of Valkey that its server runs, on a machine.
     #[serde(default)]
     pub program: Option<Program>,
@@ -517,6 +551,7 @@ impl UnitData {
             issued_by: reader.json("issued-by"),
             trusts: reader.text("trusts"),
             uses_tls: reader.json("uses-tls").unwrap_or_default(),
+            plain_ports: reader.json("plain-ports").unwrap_or_default(),
             program: reader.json("program"),
             resumed: reader.json("refresh-resumed"),
             place: reader.json("place").unwrap_or_default(),
@@ -543,6 +578,7 @@ impl UnitData {
             issued_by,
             trusts,
             uses_tls,
+            plain_ports,
             program,
             resumed,
             place,
@@ -563,6 +599,11 @@ impl UnitData {
         put_json(&mut bag, "issued-by", issued_by.as_ref());
         put_text(&mut bag, "trusts", trusts.as_deref());
         put_json(&mut bag, "uses-tls", uses_tls.then_some(uses_tls));
+        put_json(
+            &mut bag,
+            "plain-ports",
+            Some(plain_ports).filter(|it| **it != PlainPorts::Used),
+        );
         put_json(&mut bag, "program", program.as_ref());
         put_json(&mut bag, "refresh-resumed", resumed.as_ref());
         put_json(
@@ -623,6 +664,7 @@ mod tests {
             client_users: BTreeMap::from([(
                 "relation-7".to_owned(),
                 ClientUser {
+                    channels: "a:b:*".to_owned(),
                     application: "web".to_owned(),
                     relation: "valkey-client:7".to_owned(),
                     resource: "app:*".to_owned(),
@@ -638,6 +680,7 @@ mod tests {
             declared_users: BTreeMap::from([(
                 "shop".to_owned(),
                 DeclaredUser {
+                    channels: "a:b:*".to_owned(),
                     role: "read-write".to_owned(),
                     keys: "shop:* cart:*".to_owned(),
                     passwords: vec!["00".repeat(32)],
@@ -645,6 +688,7 @@ mod tests {
             )]),
             publisher: Some(UnitName::new("valkey/0")),
             tls: Some(Tls {
+                only: true,
                 authority: "-----BEGIN CERTIFICATE-----\n".to_owned(),
                 secret: "secret:3".to_owned(),
                 others: String::new(),
@@ -665,6 +709,7 @@ mod tests {
             issued_by: Some("-----BEGIN CERTIFICATE-----\n".to_owned()),
             trusts: Some("ab".to_owned()),
             uses_tls: true,
+            plain_ports: PlainPorts::Closed,
             program: Some(Program {
                 id: "ab".to_owned(),
                 number: 2,

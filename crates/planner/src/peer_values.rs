@@ -33,6 +33,15 @@ pub(super) fn word<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String,
     Ok(text)
 }
 
+/// Reads a list of patterns without control characters.
+pub(super) fn patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    if text.len() > TEXT_MAX_BYTES || text.contains(char::is_control) {
+        return Err(D::Error::custom("a list is too long or not plain text"));
+    }
+    Ok(text)
+}
+
 /// Reads an optional short text without control characters.
 pub(super) fn optional_word<'de, D: Deserializer<'de>>(
     deserializer: D,

@@ -2,11 +2,12 @@
 //!
 //! Between the members: every server and Sentinel first accepts TLS and trusts the authorities of all others. Then the
 //! leader decides, and each unit changes its own server and Sentinel. Related applications change once all servers accept
-//! TLS. The way back has the reverse order, so a port closes only after its last user has left it.
+//! TLS. Last, the ports without TLS may close.
+//! The way back has the reverse order, so a port closes only after its last user has left it.
 
 use crate::{
     Observation, UnitName,
-    peer_data::{Tls, UnitData},
+    peer_data::{PlainPorts, Tls, UnitData},
 };
 
 /// Returns whether the members use TLS among themselves, as the leader has `committed`; `None` if they need not even
@@ -68,6 +69,73 @@ pub fn delays_applications(seen: &Observation, mine: &UnitData, decided: &Tls) -
     unready(seen, mine, waits, |data| data.tls)
 }
 
+/// Returns whether members and applications have to use TLS, whatever their own options say: while the `option`
+/// `tls-only` is set, and until all ports without TLS are open again.
+pub fn is_compulsory<'a>(
+    option: bool,
+    committed: Option<&Tls>,
+    mut units: impl Iterator<Item = &'a UnitData>,
+) -> bool {
+    option
+        || committed.is_some_and(|tls| tls.only)
+        || units.any(|unit| unit.plain_ports == PlainPorts::Closed)
+}
+
+/// What keeps the ports without TLS open.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PlainUser {
+    /// A member. One that is down counts, too: it would come back without TLS.
+    Member(UnitName),
+    /// Related applications have not been told to use TLS.
+    Applications,
+    /// An application is related that cannot use TLS.
+    OldInterface,
+}
+
+/// Returns who may still use the ports without TLS, as the leader has `committed`. Once closed, they stay so.
+#[must_use]
+pub fn plain_user(
+    seen: &Observation,
+    mine: &UnitData,
+    committed: Option<&Tls>,
+    serves_old_interface: bool,
+) -> Option<PlainUser> {
+    if committed.is_some_and(|tls| tls.only) {
+        return None;
+    }
+    if serves_old_interface {
+        return Some(PlainUser::OldInterface);
+    }
+    let member = unready(
+        seen,
+        mine,
+        |_| true,
+        |data| data.plain_ports != PlainPorts::Used,
+    );
+    let is_announced = committed.is_some_and(|tls| tls.members && tls.announced.is_some());
+    member
+        .map(PlainUser::Member)
+        .or((!is_announced).then_some(PlainUser::Applications))
+}
+
+/// Returns whether a unit closes its ports without TLS. The `option` is newer than what the leader has `committed`.
+#[must_use]
+pub fn closes_plain_ports(option: bool, committed: Option<&Tls>) -> bool {
+    option && committed.is_some_and(|tls| tls.only)
+}
+
+/// Returns what a unit publishes about the ports without TLS, after it has published `before`.
+#[must_use]
+pub fn plain_ports(option: bool, closes: bool, phase: Phase, before: PlainPorts) -> PlainPorts {
+    if closes || before == PlainPorts::Closed && !phase.sentinel_is_current {
+        PlainPorts::Closed
+    } else if option && phase.committed && phase.is_complete() {
+        PlainPorts::Unused
+    } else {
+        PlainPorts::Used
+    }
+}
+
 /// How far this unit has come with TLS between the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Phase {
@@ -105,6 +173,7 @@ mod tests {
 
     fn tls(members: bool, announced: bool) -> Tls {
         Tls {
+            only: false,
             authority: String::new(),
             secret: String::new(),
             others: String::new(),
@@ -179,5 +248,59 @@ mod tests {
                 "{phase:?}"
             );
         }
+    }
+
+    #[test]
+    fn plain_ports_close_after_their_last_user_and_open_before_their_first() {
+        let says = |plain_ports| UnitData {
+            plain_ports,
+            ..UnitData::default()
+        };
+        let mut seen = crate::fixture::seen("me=0 leader 0:P 1:X");
+        let (mine, both) = (says(PlainPorts::Unused), tls(true, true));
+        let other = UnitName::new("valkey/1");
+        assert_eq!(
+            plain_user(&seen, &mine, Some(&both), false),
+            Some(PlainUser::Member(other.clone()))
+        );
+        seen.units.get_mut(&other).unwrap().data.plain_ports = PlainPorts::Unused;
+        assert_eq!(
+            plain_user(&seen, &mine, Some(&tls(true, false)), false),
+            Some(PlainUser::Applications)
+        );
+        assert_eq!(
+            plain_user(&seen, &mine, Some(&both), true),
+            Some(PlainUser::OldInterface)
+        );
+        assert_eq!(plain_user(&seen, &mine, Some(&both), false), None);
+
+        assert!(!closes_plain_ports(true, Some(&both)));
+        assert!(!closes_plain_ports(
+            false,
+            Some(&Tls {
+                only: true,
+                ..both.clone()
+            })
+        ));
+        assert!(is_compulsory(
+            false,
+            Some(&both),
+            [&says(PlainPorts::Closed)].into_iter()
+        ));
+        assert!(!is_compulsory(false, Some(&both), [&mine].into_iter()));
+        let restarting = Phase {
+            committed: true,
+            decided: Some(true),
+            sentinel_is_current: false,
+            server_uses_it: true,
+        };
+        assert_eq!(
+            plain_ports(false, false, restarting, PlainPorts::Closed),
+            PlainPorts::Closed
+        );
+        assert_eq!(
+            plain_ports(true, false, restarting, PlainPorts::Used),
+            PlainPorts::Used
+        );
     }
 }

@@ -12,7 +12,7 @@ pub fn declare(model: &Model, command: &str, users: &[(&str, &str)]) -> String {
     let file = model.state().join("users.yaml");
     let lines: Vec<String> = users
         .iter()
-        .map(|(name, line)| format!("{name}: {line}\n"))
+        .map(|(name, line)| format!("{name}: '{}'\n", line.replace('\'', "''")))
         .collect();
     fs::write(&file, lines.concat()).expect("the file is written");
     let printed = model.juju(&[command, "app-users", "--file", &file.display().to_string()]);

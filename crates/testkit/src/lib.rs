@@ -44,6 +44,7 @@ pub mod rescue;
 pub mod rolling;
 pub mod server_log;
 pub mod slots;
+pub mod socket;
 pub mod starts;
 pub mod stores;
 pub mod timing;

@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use crate::socket::{self, Socket};
+
 /// Maximum length of an array or text. The tests store much less.
 const LONGEST: usize = 64 * 1024 * 1024;
 
@@ -74,7 +76,7 @@ impl fmt::Display for Reply {
 
 /// A connection, with or without TLS.
 #[derive(Debug)]
-pub struct Wire<S = TcpStream> {
+pub struct Wire<S = Socket> {
     stream: BufReader<S>,
 }
 
@@ -86,7 +88,7 @@ impl Wire {
         password: &str,
         timeout: Duration,
     ) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, timeout)?;
+        let stream = socket::connect(address, timeout)?;
         Self::over(stream, user, password, timeout)
     }
 
@@ -95,13 +97,13 @@ impl Wire {
         let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_read_timeout(Some(timeout))?;
         Ok(Self {
-            stream: BufReader::new(stream),
+            stream: BufReader::new(Socket::Plain(stream)),
         })
     }
 
     /// Changes the timeout of each request and reply.
     pub fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
-        let stream = self.stream.get_ref();
+        let stream = self.stream.get_ref().tcp();
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))
     }
@@ -117,17 +119,22 @@ impl Wire {
         stream.set_write_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
         let address = stream.peer_addr()?;
-        Self::log_in(stream, user, password)
+        Self::log_in(Socket::new(stream)?, user, password)
             .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))
     }
 }
 
 impl<S: Read + Write> Wire<S> {
+    /// Uses a stream without a login.
+    pub fn unnamed(stream: S) -> Self {
+        Self {
+            stream: BufReader::new(stream),
+        }
+    }
+
     /// Logs in on an existing stream, for example one with TLS.
     pub fn log_in(stream: S, user: &str, password: &str) -> io::Result<Self> {
-        let mut wire = Self {
-            stream: BufReader::new(stream),
-        };
+        let mut wire = Self::unnamed(stream);
         match wire.call(&["AUTH", user, password])? {
             Reply::Refused(reason) => Err(io::Error::other(format!(
                 "cannot log in as {user}: {reason}"

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::limits::{COMMAND_TIMEOUT, CONNECT_TIMEOUT, FULL_RETRY, REPLY_WORD_MAX_BYTES};
 use crate::stream::{Allowance, Bounded};
 
-use crate::{Endpoint, Network, Password, ValkeyError, encryption, names};
+use crate::{Endpoint, Network, Password, ValkeyError, names};
 
 /// As whom to log in.
 #[derive(Clone, Default)]
@@ -229,7 +229,8 @@ async fn logged_in(endpoint: &Endpoint, host: &str, login: &Login) -> Result<Bou
         endpoint: endpoint.clone(),
         reason: error.to_string(),
     };
-    let mut stream = match stream_to(endpoint, host, login).await {
+    let network = login.network.clone().unwrap_or_default();
+    let mut stream = match network.open(endpoint, host).await {
         Ok(stream) => stream,
         // A server that has no room says so only without TLS; with TLS, it ends the handshake.
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
@@ -257,22 +258,6 @@ async fn logged_in(endpoint: &Endpoint, host: &str, login: &Login) -> Result<Bou
             broken,
         )),
     }
-}
-
-/// Connects to `endpoint` at `host`, encrypted if it is a unit that accepts TLS and will get a password of the charm.
-async fn stream_to(endpoint: &Endpoint, host: &str, login: &Login) -> std::io::Result<Bounded> {
-    let network = login.network.clone().unwrap_or_default();
-    let tls = network.encryption_to(endpoint.host());
-    let port = endpoint.for_peer(tls.is_some()).port();
-    let stream = network.connect(host, port).await?;
-    let Some(tls) = tls else {
-        return Ok(Bounded::new(stream));
-    };
-    let encrypted = encryption::encrypted(stream, host, tls).await;
-    let refused = |error: std::io::Error| {
-        std::io::Error::new(error.kind(), format!("no TLS on port {port}: {error}"))
-    };
-    Ok(Bounded::new(encrypted.map_err(refused)?))
 }
 
 /// Reads up to the end of the first line, which is all that follows a login.

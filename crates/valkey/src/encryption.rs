@@ -43,6 +43,15 @@ pub(super) fn configuration(authorities: &str) -> io::Result<Arc<ClientConfig>> 
     if roots.is_empty() {
         return Err(io::Error::other("there is no certificate of an authority"));
     }
+    trusting(Some(roots))
+}
+
+/// Returns a configuration that accepts any certificate, for the unit's own server and Sentinel.
+pub(super) fn unchecked() -> io::Result<Arc<ClientConfig>> {
+    trusting(None)
+}
+
+fn trusting(roots: Option<RootCertStore>) -> io::Result<Arc<ClientConfig>> {
     let provider = Arc::new(ring::default_provider());
     let verifier = FromAuthority {
         roots,
@@ -60,7 +69,8 @@ pub(super) fn configuration(authorities: &str) -> io::Result<Arc<ClientConfig>> 
 /// Accepts every valid certificate that comes from one of the authorities, whatever names it has.
 #[derive(Debug)]
 struct FromAuthority {
-    roots: RootCertStore,
+    /// `None` accepts all.
+    roots: Option<RootCertStore>,
     provider: Arc<CryptoProvider>,
 }
 
@@ -73,9 +83,12 @@ impl ServerCertVerifier for FromAuthority {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Some(roots) = &self.roots else {
+            return Ok(ServerCertVerified::assertion());
+        };
         verify_server_cert_signed_by_trust_anchor(
             &ParsedCertificate::try_from(end_entity)?,
-            &self.roots,
+            roots,
             intermediates,
             now,
             self.provider.signature_verification_algorithms.all,

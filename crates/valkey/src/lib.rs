@@ -24,10 +24,12 @@ pub mod limits;
 pub mod membership;
 pub mod names;
 mod network;
+mod plain_port;
 #[cfg(test)]
 mod properties;
 pub mod random;
 pub mod rdb;
+pub mod refusals;
 
 pub mod sentinel;
 pub mod sentinel_view;

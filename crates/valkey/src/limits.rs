@@ -427,3 +427,15 @@ pub const LEASE_TTL_MAX: Duration = Duration::from_secs(60);
 
 /// Longest holder name that is read from the lease, in bytes. Juju's unit names are shorter.
 pub const LEASE_HOLDER_BYTES_MAX: usize = 256;
+
+/// Maximum length of option `server-settings`, in bytes. All settings together need a tenth of that.
+pub const FURTHER_SETTINGS_BYTES_MAX: usize = 32 * 1024;
+
+/// Maximum length of the paths and arguments of all modules, in bytes. Units publish them.
+pub const MODULES_BYTES_MAX: usize = 2000;
+
+/// Maximum length of a declared user's patterns of keys, and of those of channels, in bytes.
+pub const DECLARED_PATTERNS_MAX_BYTES: usize = 1000;
+
+/// Number of refusals that are read from a server or Sentinel.
+pub const REFUSALS_MAX: usize = 20;

@@ -9,11 +9,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::rustls::ClientConfig;
 
+use crate::stream::Bounded;
 use crate::{Endpoint, encryption, limits::CONNECT_TIMEOUT};
 
 /// The settings of a process's connections. Clones share them, so a long-lived connection's owner sees units come and go.
@@ -24,6 +25,8 @@ pub struct Network(Arc<RwLock<Settings>>);
 pub(crate) struct Settings {
     /// The address from which connections are made, if the system must not select it.
     pub source: Option<IpAddr>,
+    /// The host of this process's unit.
+    own: Option<String>,
     /// Hosts of the application's units; `None` for a program that is no unit and may log in anywhere.
     units: Option<BTreeSet<String>>,
     /// Those to which connections are encrypted.
@@ -41,6 +44,7 @@ impl Network {
     pub fn of_unit(address: &str) -> Self {
         let network = Self::default();
         network.change().source = address.parse().ok().filter(IpAddr::is_loopback);
+        network.change().own = Some(address.to_owned());
         network.trust_only([address.to_owned()]);
         network
     }
@@ -84,7 +88,7 @@ impl Network {
     }
 
     /// Returns how to encrypt connections to `host`, or `None` if they are not encrypted.
-    pub(crate) fn encryption_to(&self, host: &str) -> Option<Arc<ClientConfig>> {
+    fn encryption_to(&self, host: &str) -> Option<Arc<ClientConfig>> {
         let settings = self.read();
         let (_, config) = settings.tls.as_ref()?;
         settings
@@ -93,8 +97,42 @@ impl Network {
             .then(|| Arc::clone(config))
     }
 
+    /// Connects to `endpoint` at `host`, its own or one that its name stands for, encrypted if that is needed.
+    pub(crate) async fn open(&self, endpoint: &Endpoint, host: &str) -> io::Result<Bounded> {
+        let is_own = self.read().own.as_deref() == Some(endpoint.host());
+        let tls = match self.encryption_to(endpoint.host()) {
+            Some(tls) => tls,
+            None => match self.connect(host, endpoint.port()).await {
+                // The port without TLS may be closed. This stays on the machine, so any certificate will do: the charm
+                // must be able to replace one that has expired.
+                Err(error) if is_own && error.kind() == io::ErrorKind::ConnectionRefused => {
+                    encryption::unchecked()?
+                }
+                plain => return plain.map(Bounded::new),
+            },
+        };
+        let port = endpoint.for_peer(true).port();
+        let encrypted = encryption::encrypted(self.connect(host, port).await?, host, tls).await;
+        let refused = |error: io::Error| {
+            io::Error::new(error.kind(), format!("no TLS on port {port}: {error}"))
+        };
+        Ok(Bounded::new(encrypted.map_err(refused)?))
+    }
+
+    /// Connects without a login, to notice the end of the process. The caller has to set a time limit.
+    ///
+    /// # Errors
+    ///
+    /// When nothing listens there.
+    pub async fn idle_connection(
+        &self,
+        endpoint: &Endpoint,
+    ) -> io::Result<impl AsyncRead + Unpin + use<>> {
+        self.open(endpoint, endpoint.host()).await
+    }
+
     /// Connects to a host, usually an address. This has no time limit of its own; the caller has to set one.
-    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+    async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let source = self.read().source;
         let stream = match (source, host.parse()) {
             (Some(IpAddr::V4(source)), Ok(IpAddr::V4(to))) if to.is_loopback() => {

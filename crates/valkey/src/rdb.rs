@@ -3,7 +3,7 @@
 //! Values are not decoded: the reader only finds where each one ends. Large lists, sets, sorted sets and hashes come in
 //! pieces, so that neither the charm's memory nor the time for which a server blocks grows with them.
 //!
-//! The format is that of Redis 2.6 to 7.2 and Valkey up to 9 (`rdb.h`), without the types of modules.
+//! The format is that of Redis 2.6 to 7.2 and Valkey up to 9 (`rdb.h`). Values of modules are passed on as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,6 +33,7 @@ const LIST: u8 = 1;
 const SORTED_SET_TEXT: u8 = 3;
 const HASH: u8 = 4;
 const SORTED_SET: u8 = 5;
+const MODULE: u8 = 7;
 const QUICKLIST: u8 = 14;
 const STREAM: u8 = 15;
 const QUICKLIST_2: u8 = 18;
@@ -88,6 +89,8 @@ pub struct Summary {
     pub keys: BTreeMap<u64, u64>,
     /// Whether it has hashes whose fields expire, which need Valkey 9.
     pub has_field_expiry: bool,
+    /// Whether it has keys whose types come from modules.
+    pub has_module_types: bool,
     /// Whether it was made in the middle of a restore in place, and so has only a part of the data.
     pub is_partial: bool,
     /// Size that it would have without compression, in bytes.
@@ -345,7 +348,7 @@ impl<'a> Reader<'a> {
                     self.strings(1).await?;
                     self.summary.functions = self.copy.take().unwrap_or_default();
                 }
-                kind @ (STRING..=SORTED_SET | 9..=STREAM_3) => break kind,
+                kind @ (STRING..=SORTED_SET | MODULE | 9..=STREAM_3) => break kind,
                 // Redis uses this number for something else.
                 HASH_WITH_EXPIRY if self.format >= FORMAT_9 => break HASH_WITH_EXPIRY,
                 other => {
@@ -367,6 +370,7 @@ impl<'a> Reader<'a> {
             *self.summary.keys.entry(database).or_default() += 1;
         }
         self.summary.is_partial |= database == 0 && key == PARTIAL.as_bytes();
+        self.summary.has_module_types |= kind == MODULE;
         self.summary.has_field_expiry |= kind == HASH_WITH_EXPIRY;
         Ok(Some(Piece {
             database,
@@ -392,7 +396,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Skips what a module stores outside of keys.
+    /// Reads what a module stores, in a key or outside of keys.
     async fn module_fields(&mut self) -> Read<()> {
         self.lengths(1).await?;
         loop {
@@ -442,6 +446,7 @@ impl<'a> Reader<'a> {
             self.copy = self.wants_values.then(|| vec![kind]);
             match kind {
                 STREAM | STREAM_2 | STREAM_3 => self.stream(kind).await?,
+                MODULE => self.module_fields().await?,
                 // Small collections are stored as one string.
                 _ => self.strings(1).await?,
             }

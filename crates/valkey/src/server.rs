@@ -157,6 +157,17 @@ impl ServerClient {
         Ok(settings)
     }
 
+    /// Returns all sections of `INFO` as the server writes them.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn info_text(&self) -> Result<String, ValkeyError> {
+        self.connection
+            .ask_text("INFO", cmd("INFO").arg("everything"))
+            .await
+    }
+
     /// Changes settings at run time: either all of them or none.
     ///
     /// # Errors
@@ -169,7 +180,11 @@ impl ServerClient {
         let mut set = cmd("CONFIG");
         set.arg("SET");
         for (name, value) in settings {
-            set.arg(name).arg(value);
+            // The name of a buffer limit may include the class of clients, which belongs to its value.
+            match name.split_once(' ') {
+                Some((name, class)) => set.arg(name).arg(format!("{class} {value}")),
+                None => set.arg(name).arg(value),
+            };
         }
         self.connection.ask("CONFIG SET", &set).await.map(drop)
     }

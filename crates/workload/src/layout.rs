@@ -144,6 +144,18 @@ impl Layout {
         self.config().join("pod-waits")
     }
 
+    /// Returns the file with the names of the further settings that the running server got from the charm.
+    #[must_use]
+    pub fn further_settings(&self) -> PathBuf {
+        self.config().join("further-settings.json")
+    }
+
+    /// Returns the file that action `create-support-bundle` writes.
+    #[must_use]
+    pub fn support_bundle(&self) -> PathBuf {
+        self.run.join("support-bundle.txt")
+    }
+
     /// Returns the directory of the preserved data sets.
     #[must_use]
     pub fn kept(&self) -> PathBuf {

@@ -44,8 +44,23 @@ impl<'a> Scratch<'a> {
     ///
     /// [`WorkloadError::File`].
     pub fn new(workload: &'a Workload) -> Result<Self, WorkloadError> {
-        Self::remove(workload);
-        let directory = workload.layout().scratch();
+        Self::at(workload, workload.layout().scratch())
+    }
+
+    /// As [`Self::new`], in another directory: a backup may be in the usual one.
+    ///
+    /// # Errors
+    ///
+    /// [`WorkloadError::File`].
+    pub fn for_modules(workload: &'a Workload) -> Result<Self, WorkloadError> {
+        Self::at(
+            workload,
+            workload.layout().scratch().with_extension("modules"),
+        )
+    }
+
+    fn at(workload: &'a Workload, directory: PathBuf) -> Result<Self, WorkloadError> {
+        let _ = beneath::remove_dir_all(&directory);
         beneath::create_dir(&directory)
             .map_err(WorkloadError::file("create the directory", &directory))?;
         Ok(Self {
@@ -158,6 +173,6 @@ impl<'a> Scratch<'a> {
 
 impl Drop for Scratch<'_> {
     fn drop(&mut self) {
-        Self::remove(self.workload);
+        let _ = beneath::remove_dir_all(&self.directory);
     }
 }

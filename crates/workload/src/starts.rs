@@ -45,7 +45,7 @@ impl Workload {
                 };
                 logs::end(&log, start, START_LOG_BYTES_MAX)
             }
-            Self::Systemd(systemd) => systemd.server_log(mark.at).await,
+            Self::Systemd(systemd) => systemd.log(Service::Server, mark.at).await,
             Self::Pebble(pebble) => {
                 pebble
                     .log(Service::Server, mark.at, START_LOG_LINES_MAX)
@@ -53,6 +53,18 @@ impl Workload {
             }
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => String::new(),
+        }
+    }
+
+    /// Returns the last lines of a service's log, joined by ` | `.
+    pub async fn recent_log(&self, service: Service) -> String {
+        let ever = Timestamp::UNIX_EPOCH;
+        match self {
+            Self::Systemd(systemd) => systemd.log(service, ever).await,
+            Self::Pebble(pebble) if !service.is_charm() => {
+                pebble.log(service, ever, START_LOG_LINES_MAX).await
+            }
+            _ => logs::end(&self.layout().log(service), 0, START_LOG_BYTES_MAX),
         }
     }
 

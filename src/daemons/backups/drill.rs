@@ -1,17 +1,11 @@
 //! Proves that a backup can be restored: a throw-away server loads every value of it, one at a time.
 
-use anyhow::{bail, ensure};
-use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use crate::unit::{
-    connections::endpoint,
-    limits::{BACKUP_POLL, SCRATCH_MEMORY_MIN_BYTES, SCRATCH_START_LIMIT},
-};
+use crate::data::throwaway::with_server;
 use backup::{Backup, Drill, Facts, Store};
 use valkey::{
     import::{DataClient, ImportError, PrivateClient, memory_limit},
-    limits::SERVER_PORT,
     rdb::{RdbError, Summary},
 };
 use workload::{Scratch, machine::now};
@@ -39,7 +33,9 @@ pub(super) async fn run(
         let mut snapshot = download.reader("loaded");
         Ok((server.try_out(&mut snapshot).await, snapshot.summary))
     };
-    let (loaded, content) = with_server(&scratch, "", free_memory(worker).await?, load).await?;
+    let modules = worker.setup().settings.modules.clone();
+    let (loaded, content) =
+        with_server(&scratch, &modules, free_memory(worker).await?, load).await?;
     let problem = match loaded {
         Ok(_) if content.is_partial => Some(PARTIAL.to_owned()),
         Ok(keys) => mismatch(backup, &download.checksum, &keys).map(str::to_owned),
@@ -96,38 +92,4 @@ pub(super) async fn free_memory(worker: &Worker) -> anyhow::Result<u64> {
     Ok(memory_limit(0, setup.settings.memory_bytes)
         .unwrap_or(u64::MAX)
         .saturating_sub(used))
-}
-
-/// Runs a throw-away server for the duration of `work`.
-pub(super) async fn with_server<T>(
-    scratch: &Scratch<'_>,
-    settings: &str,
-    memory_bytes: u64,
-    work: impl AsyncFnOnce(PrivateClient) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let used = async {
-        let begun = Instant::now();
-        let socket = loop {
-            sleep(BACKUP_POLL).await;
-            match scratch.connect().await {
-                Ok(socket) => break socket,
-                Err(error) => ensure!(
-                    begun.elapsed() < SCRATCH_START_LIMIT,
-                    "the throw-away server does not start: {error}"
-                ),
-            }
-        };
-        let result =
-            work(PrivateClient::over(socket, endpoint("throw-away-server", SERVER_PORT)?).await?)
-                .await;
-        if result.is_err() {
-            // If the server has ended, its log says more.
-            sleep(BACKUP_POLL).await;
-        }
-        result
-    };
-    tokio::select! {
-        log = Box::pin(scratch.run(settings, memory_bytes.saturating_add(SCRATCH_MEMORY_MIN_BYTES))) => bail!("the throw-away server ended: {}", log?),
-        result = Box::pin(used) => result,
-    }
 }

@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
 
+use crate::data::throwaway::with_server;
 use crate::unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, LOG_DOWNLOADS, RESTORE_CONFIRM_LIMIT};
 use backup::{Backup, Catalog, Checksum, Facts, Log, Moment, Occasion, Store, limits::PART_BYTES};
 use planner::{bytes, numbers::copies::Way};
@@ -24,12 +25,7 @@ use valkey::{
 };
 use workload::{DataFile, Layout, Scratch, limits::FREE_SPACE_MARGIN_BYTES, machine::now};
 
-use super::{
-    create,
-    drill::{free_memory, with_server},
-    fit, in_place,
-    service::Worker,
-};
+use super::{create, drill::free_memory, fit, in_place, service::Worker};
 
 /// Why a snapshot with only a part of the data is refused.
 pub(super) const PARTIAL: &str = "it is from the middle of a restore in place, and has only a part of the data: choose another time";
@@ -127,6 +123,10 @@ pub(super) async fn from_backup(
 ) -> anyhow::Result<String> {
     let mut download = Download::new(worker, store, backup);
     let content = download.check().await?;
+    ensure!(
+        !content.has_module_types || !worker.setup().settings.modules.is_empty(),
+        "it has keys of a module: load that with option `server-settings` first"
+    );
     check_space(worker, backup.bytes.unwrap_or(0)).await?;
     let snapshot = download.reader("copied");
     let done = Box::pin(replace(worker, &content, &backup.facts, snapshot, in_place)).await?;
@@ -262,7 +262,10 @@ async fn replay(worker: &Worker, scratch: &Scratch<'_>) -> anyhow::Result<()> {
     worker.progress("replaying the log");
     let room = free_memory(worker).await?;
     // The source may have had more databases than this application.
-    let settings = format!("appendonly yes\ndatabases {DATABASES_MAX}\n");
+    let settings = format!(
+        "appendonly yes\ndatabases {DATABASES_MAX}\n{}",
+        worker.setup().settings.modules
+    );
     with_server(scratch, &settings, room, async |server: PrivateClient| {
         loop {
             let info = server.info().await?;

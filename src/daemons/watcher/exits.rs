@@ -4,7 +4,6 @@ use std::{pin::pin, time::Duration};
 
 use tokio::{
     io::AsyncReadExt as _,
-    net::TcpStream,
     time::{Instant, sleep, timeout},
 };
 use tracing::{error, warn};
@@ -16,6 +15,7 @@ use crate::{
 };
 use planner::starting::Killer;
 use valkey::limits::{SENTINEL_PORT, SERVER_PORT};
+use valkey::{Endpoint, Network};
 use workload::{Backend as _, Service, ServiceStatus, Workload, machine::memory_kills};
 
 /// How long after a kill by the kernel the end of the server counts as that kill. The kernel does not say whom it has
@@ -23,7 +23,13 @@ use workload::{Backend as _, Service, ServiceStatus, Workload, machine::memory_k
 const KILL_TO_EXIT: Duration = Duration::from_secs(10);
 
 /// Watches one service of the unit at `address`, for as long as this future is polled.
-pub(super) async fn watch(workload: &Workload, service: Service, address: &str, waker: &Waker) {
+pub(super) async fn watch(
+    network: &Network,
+    workload: &Workload,
+    service: Service,
+    address: &str,
+    waker: &Waker,
+) {
     let port = if service == Service::Server {
         SERVER_PORT
     } else {
@@ -31,7 +37,8 @@ pub(super) async fn watch(workload: &Workload, service: Service, address: &str, 
     };
     // Pebble logs each request among Valkey's lines. In a pod, a connection therefore says when to ask it.
     let connect = async || {
-        timeout(WATCH_PERIOD, TcpStream::connect((address, port)))
+        let endpoint = Endpoint::new(address, port).ok()?;
+        timeout(WATCH_PERIOD, network.idle_connection(&endpoint))
             .await
             .ok()?
             .ok()

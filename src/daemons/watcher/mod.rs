@@ -123,8 +123,8 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(rollout::guard(&file, &credentials, &workload, &waker)) => {}
         () = Box::pin(readiness::guard(&workload, &file.address, &credentials, server.news())) => {}
         () = Box::pin(pod_end::guard(&workload)) => {}
-        () = Box::pin(exits::watch(&workload, Service::Server, &file.address, &waker)) => {}
-        () = Box::pin(exits::watch(&workload, Service::Sentinel, &file.address, &waker)) => {}
+        () = Box::pin(exits::watch(&network, &workload, Service::Server, &file.address, &waker)) => {}
+        () = Box::pin(exits::watch(&network, &workload, Service::Sentinel, &file.address, &waker)) => {}
         () = Box::pin(drift::guard(&workload, server.news(), &waker)) => {}
         () = heartbeat.notice_pauses() => {}
         () = Box::pin(server.ask_forever()) => {}

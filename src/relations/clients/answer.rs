@@ -44,7 +44,7 @@ impl Client {
         let mut requests = self.asked.requests().iter();
         requests.all(|request| {
             let user = users.get(&self.user(request));
-            user.is_some_and(|user| user.resource == request.resource)
+            user.is_some_and(|user| request.is_met_by(user))
         })
     }
 
@@ -203,6 +203,7 @@ mod tests {
             answered: bag(&[("secret-user", "secret:old"), ("version", "v1")]),
         };
         let user = ClientUser {
+            channels: String::new(),
             application: "web".to_owned(),
             relation: client.relation.clone(),
             resource: "a".to_owned(),

@@ -80,6 +80,7 @@ async fn update(
     );
     let mut clients = requests(ctx, troubles).await;
     pending.extend(end_users(ctx, &clients).await);
+    pending.extend(request::unused_channels(ctx, &clients).map(Note::problem));
     // While no primary is certain, the clients keep the last one: it may come back.
     if Endpoints::of(ctx, seen, services).is_none() {
         return Ok(());
@@ -92,6 +93,15 @@ async fn update(
     let Some(endpoints) = Endpoints::of(ctx, seen, services) else {
         return Ok(());
     };
+    if endpoints.sentinels.is_empty()
+        && !clients.is_empty()
+        && ctx.options.tls
+        && !ctx.options.peer_tls
+    {
+        pending.push(Note::permanent(
+            "related applications get Sentinels only with peer-tls=true",
+        ));
+    }
     // First those that have a user: they may have lost their connection.
     let users = &ctx.juju.app_wanted.client_users;
     clients.sort_by_key(|client| !client.has_users(users));

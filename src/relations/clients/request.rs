@@ -10,7 +10,7 @@ use crate::unit::{
     juju_state::Relation,
     limits::CLIENT_REQUESTS_MAX,
 };
-use planner::peer_data::Databag;
+use planner::peer_data::{ClientUser, Databag};
 use valkey::configuration::request_id;
 
 /// Keys under which the interface without a version names the requested keys, most common first.
@@ -58,6 +58,12 @@ pub(super) struct Request {
         alias = "plugin-url"
     )]
     pub(super) resource: String,
+    /// Further rights; only words like `channels=PATTERN` count.
+    #[serde(default, rename = "extra-user-roles")]
+    pub(super) roles: Option<String>,
+    /// Further patterns of channels, separated by spaces: from `roles`, and from option `client-channels`.
+    #[serde(skip)]
+    pub(super) channels: String,
     #[serde(default, rename = "request-id")]
     pub(super) id: Option<String>,
     #[serde(default)]
@@ -95,9 +101,26 @@ impl Asked {
         let resource = bag.get(*alias).cloned().unwrap_or_default();
         let request = Request {
             resource,
+            roles: bag.get("extra-user-roles").cloned(),
             ..Request::default()
         };
         Ok(Some(Self::Flat(alias, request)))
+    }
+
+    /// Gives each request its further channels. `granted` are those that option `client-channels` has for the application.
+    fn add_channels(&mut self, granted: &[&str]) {
+        let requests = match self {
+            Self::Listed(requests) => requests.as_mut_slice(),
+            Self::Flat(_, request) => std::slice::from_mut(request),
+        };
+        for request in requests {
+            let roles = input::list(request.roles.as_deref().unwrap_or_default());
+            let asked = roles.filter_map(|role| role.strip_prefix("channels="));
+            request.channels = asked
+                .chain(granted.iter().copied())
+                .collect::<Vec<_>>()
+                .join(" ");
+        }
     }
 
     pub(super) fn requests(&self) -> &[Request] {
@@ -108,7 +131,44 @@ impl Asked {
     }
 }
 
+/// Returns the items of option `client-channels`: each an application with a pattern, or the text that is none.
+fn granted_channels(ctx: &Context) -> impl Iterator<Item = Result<(&str, &str), &str>> {
+    let option = ctx
+        .juju
+        .config
+        .get("client-channels")
+        .and_then(|it| it.as_str());
+    input::list(option.unwrap_or_default()).map(|item| {
+        let pair = item.split_once('=');
+        pair.filter(|(application, pattern)| !application.is_empty() && !pattern.is_empty())
+            .ok_or(item)
+    })
+}
+
+/// Says what in option `client-channels` has no effect.
+pub(super) fn unused_channels(ctx: &Context, clients: &[Client]) -> Option<String> {
+    let names = || clients.iter().map(|it| it.application.as_str());
+    let why = granted_channels(ctx).find_map(|item| match item {
+        Err(text) => Some(format!(
+            "expected APPLICATION=PATTERN instead of {}",
+            shown(text)
+        )),
+        Ok((name, _)) if names().all(|it| it != name) => Some(format!(
+            "{} is not related{}",
+            shown(name),
+            input::suggestion(name, names())
+        )),
+        Ok(_) => None,
+    })?;
+    Some(format!("option `client-channels`: {why}"))
+}
+
 impl Request {
+    /// Returns whether `user` has the keys and channels of this request.
+    pub(super) fn is_met_by(&self, user: &ClientUser) -> bool {
+        user.resource == self.resource && user.channels == self.channels
+    }
+
     /// Computes the id if the client's library left it out, and checks it, because it becomes part of a user name.
     fn complete(&mut self) -> Result<(), String> {
         let id = self.id.take().filter(|id| !id.is_empty());
@@ -146,9 +206,13 @@ async fn request(ctx: &Context, id: &str, relation: &Relation) -> anyhow::Result
     };
     let asked =
         Asked::read(bag).map_err(|why| anyhow::anyhow!("{application} gets no user: {why}"))?;
-    let Some(asked) = asked else {
+    let Some(mut asked) = asked else {
         return Ok(None);
     };
+    let granted = granted_channels(ctx)
+        .flatten()
+        .filter(|(name, _)| name == application);
+    asked.add_channels(&granted.map(|(_, pattern)| pattern).collect::<Vec<_>>());
     let own = &ctx.juju.application;
     let answered = ctx.tools.relation_get_app(id, own).await?;
     Ok(Some(Client {

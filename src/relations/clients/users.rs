@@ -128,10 +128,7 @@ pub(super) async fn begin_users(
     for request in client.asked.requests() {
         let name = client.user(request);
         let known = ctx.juju.app_wanted.client_users.get(&name).cloned();
-        if known
-            .as_ref()
-            .is_some_and(|user| user.resource == request.resource)
-        {
+        if known.as_ref().is_some_and(|user| request.is_met_by(user)) {
             continue;
         }
         match begin_user(ctx, seen, client, request, &name, known, granted).await {
@@ -159,10 +156,14 @@ async fn begin_user(
     known: Option<ClientUser>,
     granted: &mut BTreeSet<String>,
 ) -> anyhow::Result<ClientUser> {
-    let resource = request.resource.clone();
+    let (resource, channels) = (request.resource.clone(), request.channels.clone());
     if let Some(known) = known {
-        give_user(ctx, seen, name, &known.passwords, &resource).await?;
-        return Ok(ClientUser { resource, ..known });
+        give_user(ctx, seen, name, &known.passwords, [&resource, &channels]).await?;
+        return Ok(ClientUser {
+            resource,
+            channels,
+            ..known
+        });
     }
     anyhow::ensure!(
         ctx.juju.app_wanted.client_users.len() < CLIENT_USERS_MAX,
@@ -170,7 +171,7 @@ async fn begin_user(
     );
     let password = Password::generate()?;
     let passwords = vec![password.sha256_hex()];
-    give_user(ctx, seen, name, &passwords, &resource).await?;
+    give_user(ctx, seen, name, &passwords, [&resource, &channels]).await?;
     may_grant(ctx, name, granted).await?;
     let encrypted = encrypt_for(ctx, client, request, &password).await?;
     let login = [("username", name), ("password", password.expose())];
@@ -182,6 +183,7 @@ async fn begin_user(
         application: client.application.clone(),
         relation: client.relation.clone(),
         resource,
+        channels,
         passwords,
         secret: share(ctx, client, &format!("{name}.user"), &login).await?,
         tls_secret: share(ctx, client, &format!("{name}.tls"), &tls).await?,
@@ -202,7 +204,14 @@ pub(crate) async fn change_password(
     }
     user.passwords.insert(0, password.sha256_hex());
     user.passwords.truncate(2);
-    give_user(ctx, seen, name, &user.passwords, &user.resource).await?;
+    give_user(
+        ctx,
+        seen,
+        name,
+        &user.passwords,
+        [&user.resource, &user.channels],
+    )
+    .await?;
     // Juju commits the secret even if the action fails, and units accept only the passwords that the databag names.
     let users = &mut ctx.juju.app_wanted.client_users;
     users.insert(name.to_owned(), user);

@@ -8,7 +8,7 @@ use valkey_operator::{
     kubernetes::{ApiError, Change},
     planner::{Observation, UnitName, fixture::seen},
     valkey::ServerClient,
-    workload::{Backend as _, Layout, SystemdWorkload, Workload, pebble::ServiceSpec},
+    workload::{Layout, SystemdWorkload, Workload, pebble::ServiceSpec},
 };
 
 /// Imports the items of each module into a scope of their own.

@@ -100,7 +100,10 @@ impl Config {
                     .and_then(serde_json::Number::from_f64);
                 number.map(Value::Number).ok_or_else(wrong)
             }
-            OptionType::Boolean => go_bool(text).map(Value::Bool).ok_or_else(wrong),
+            OptionType::Boolean => go_bool(text)
+                .or_else(|| input::switch(text))
+                .map(Value::Bool)
+                .ok_or_else(wrong),
         }
     }
 
@@ -261,10 +264,11 @@ mod tests {
             ("f", "1.5", Ok(json!(1.5))),
             ("f", "inf", Err("option \"f\" expected float, got \"inf\"")),
             ("b", "T", Ok(json!(true))),
+            ("b", "yes", Ok(Value::Bool(true))),
             (
                 "b",
-                "yes",
-                Err("option \"b\" expected boolean, got \"yes\""),
+                "maybe",
+                Err("option \"b\" expected boolean, got \"maybe\""),
             ),
             ("k", "", Ok(json!(""))),
             ("k", "secret:abc", Ok(json!("secret:abc"))),

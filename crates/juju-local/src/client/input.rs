@@ -21,34 +21,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Ok(Duration::from_secs(seconds));
     }
-    let mut total = Duration::ZERO;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
-        let number: u64 = rest[..digits].parse().map_err(|_| wrong())?;
-        rest = &rest[digits..];
-        let letters = rest
-            .find(|c: char| c.is_ascii_digit())
-            .unwrap_or(rest.len());
-        let milliseconds = match &rest[..letters] {
-            "ms" => 1,
-            "s" => 1000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            _ => return Err(wrong()),
-        };
-        rest = &rest[letters..];
-        let part = number
-            .checked_mul(milliseconds)
-            .map(Duration::from_millis)
-            .ok_or_else(wrong)?;
-        total = total.checked_add(part).ok_or_else(wrong)?;
-    }
-    if text.is_empty() {
-        Err(wrong())
-    } else {
-        Ok(total)
-    }
+    input::duration(text).ok_or_else(wrong)
 }
 
 /// Splits `key=value`.
@@ -76,18 +49,23 @@ pub fn file(path: &Path) -> Result<String> {
     } else {
         Box::new(File::open(path).with_context(|| format!("cannot open {}", path.display()))?)
     };
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     source
         .take(INPUT_BYTES_MAX + 1)
-        .read_to_string(&mut text)
+        .read_to_end(&mut bytes)
         .with_context(|| format!("cannot read {}", path.display()))?;
-    if u64::try_from(text.len()).is_ok_and(|len| len > INPUT_BYTES_MAX) {
+    if u64::try_from(bytes.len()).is_ok_and(|len| len > INPUT_BYTES_MAX) {
         bail!(
             "cannot use {}: it is larger than {INPUT_BYTES_MAX} bytes",
             path.display()
         );
     }
-    Ok(text)
+    input::text(bytes).with_context(|| {
+        format!(
+            "cannot read {}: it is no text in UTF-8 or UTF-16",
+            path.display()
+        )
+    })
 }
 
 /// Reads a YAML map from a file.

@@ -12,6 +12,7 @@
 //! | `live` | text on a terminal that is replaced in place |
 //! | `status`, `table` | the tables of `status` and their layout |
 //! | `secrets`, `ssh`, `storage`, `debug_log` | the commands of these names |
+//! | `primary` | the command `connect` |
 //! | `output` | JSON, YAML, and text output that tolerates a closed pipe |
 
 mod arguments;
@@ -23,6 +24,7 @@ mod lists;
 mod live;
 mod offers;
 mod output;
+mod primary;
 mod progress;
 #[cfg(test)]
 mod properties;
@@ -32,6 +34,7 @@ mod status;
 mod storage;
 mod table;
 mod tasks;
+
 mod wait;
 
 use std::path::Path;
@@ -153,6 +156,7 @@ fn send(model: &connect::Model, command: Command) -> Done {
         Command::RemoveMachine(given) => commands::remove_machine(model, &given),
         Command::ShowStatusLog(given) => lists::status_log(model, given),
         Command::Ssh { unit, command } => ssh::ssh(model, &unit, &command),
+        Command::Connect(given) => primary::connect(model, &given),
         Command::Completion { shell } => commands::completion(shell),
         Command::Handle { handle } => commands::handle(model, handle),
         Command::Destroy { no_prompt } => commands::destroy(model, no_prompt),

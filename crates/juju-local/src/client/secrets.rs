@@ -184,7 +184,7 @@ fn content(file: Option<&Path>, given: &[String]) -> Result<BTreeMap<String, Str
     let mut content = BTreeMap::new();
     for (key, value) in file.map(input::yaml_map).transpose()?.unwrap_or_default() {
         let Value::String(value) = value else {
-            bail!("cannot use secret key {key:?}: its value must be text")
+            bail!("cannot use secret key {key:?}: its value must be text; put it in quotes")
         };
         content.insert(key, value);
     }

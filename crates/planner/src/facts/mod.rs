@@ -44,6 +44,7 @@ static NO_UNIT: Unit = Unit {
         issued_by: None,
         trusts: None,
         uses_tls: false,
+        plain_ports: crate::peer_data::PlainPorts::Used,
         program: None,
         resumed: None,
         place: crate::peer_data::Place {

@@ -9,7 +9,7 @@ use crate::{
     facts::Consensus,
     locking,
     names::UnitName,
-    numbers::{majority, min_replicas_to_write, sentinel_quorum},
+    numbers::{majority, sentinel_quorum},
     observation::{Lease, Monitor, Observation, Process, Role, Server},
     peer_data::UnitState,
     reason::Reason,
@@ -256,7 +256,7 @@ fn stop_server(seen: &Observation, remaining: &[UnitName]) -> Plan {
         return wait;
     }
     // Lower `min-replicas-to-write` first: without this replica, the primary could refuse writes.
-    let value = min_replicas_to_write(remaining.len());
+    let value = seen.settings.fence(remaining.len());
     let on = with_fence(seen, remaining, |current| current > as_u64(value));
     let mut steps = Vec::new();
     if !on.is_empty() {
@@ -362,7 +362,7 @@ fn prune(seen: &Observation, remaining: &[UnitName]) -> Option<Plan> {
     let quorum = sentinel_quorum(remaining.len());
     let wrong = monitors.iter().filter(|(_, it)| it.quorum != quorum);
     let wrong: Vec<UnitName> = wrong.map(|(unit, _)| (*unit).clone()).collect();
-    let value = min_replicas_to_write(remaining.len());
+    let value = seen.settings.fence(remaining.len());
     let on = with_fence(seen, remaining, |current| current != as_u64(value));
     let mut steps = Vec::new();
     if !wrong.is_empty() {

@@ -6,7 +6,7 @@ use super::{restart, sentinel};
 use crate::{
     Plan, fence, locking,
     names::UnitName,
-    numbers::{min_replicas_to_write, sentinel_quorum},
+    numbers::sentinel_quorum,
     observation::{Known, Monitor, Observation, Role, Server, Unit},
     pause,
     peer_data::UnitState,
@@ -83,7 +83,7 @@ fn quorum_and_fence(seen: &Observation, server: &Server) -> Vec<Step> {
         let on = on.clone();
         steps.push(Step::SetQuorum { on, quorum });
     }
-    let value = min_replicas_to_write(members);
+    let value = seen.settings.fence(members);
     let current = server
         .min_replicas
         .and_then(|current| usize::try_from(current).ok());

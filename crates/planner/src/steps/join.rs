@@ -6,7 +6,7 @@ use crate::{
     facts::Consensus,
     locking,
     names::UnitName,
-    numbers::{min_replicas_to_write, sentinel_quorum},
+    numbers::sentinel_quorum,
     observation::{Observation, Process, Role, Server},
     peer_data::{Position, UnitState},
     reason::Reason,
@@ -153,7 +153,7 @@ fn become_member(seen: &Observation, why: &str) -> Plan {
         },
         Step::SetMinReplicas {
             on: answering(|seen, unit| seen.server(unit).is_some()),
-            value: min_replicas_to_write(members.len()),
+            value: seen.settings.fence(members.len()),
         },
         Step::SetState(UnitState::Member),
         Step::RecordPosition,

@@ -6,7 +6,6 @@ use crate::{
     facts::Consensus,
     locking,
     names::UnitName,
-    numbers::min_replicas_to_write,
     observation::{Lease, Observation, Role, Server},
     pause,
     peer_data::LockPurpose,
@@ -152,7 +151,7 @@ fn restart_server(seen: &Observation, server: &Server) -> Plan {
         Step::StopServer,
         Step::StartServer {
             follow: host.map(str::to_owned),
-            min_replicas: min_replicas_to_write(seen.members().len()),
+            min_replicas: seen.settings.fence(seen.members().len()),
             load: host.map_or(Load::Latest, |_| Load::Snapshot),
         },
     ];

@@ -8,7 +8,6 @@ use crate::{
     facts::{Consensus, compare},
     fence, locking,
     names::UnitName,
-    numbers::min_replicas_to_write,
     observation::{Local, Observation, Process, Server},
     peer_data::{LockPurpose, Position, UnitState},
     reason::Reason,
@@ -142,7 +141,7 @@ fn as_primary(seen: &Observation) -> Step {
     let members = seen.members().len();
     Step::StartServer {
         follow: None,
-        min_replicas: min_replicas_to_write(members),
+        min_replicas: seen.settings.fence(members),
         load: Load::Latest,
     }
 }
@@ -163,7 +162,7 @@ fn as_replica(seen: &Observation, host: &str) -> Vec<Step> {
     }
     steps.push(Step::StartServer {
         follow: Some(host.to_owned()),
-        min_replicas: min_replicas_to_write(seen.members().len()),
+        min_replicas: seen.settings.fence(seen.members().len()),
         load: files_to_load(seen),
     });
     steps
@@ -178,7 +177,7 @@ fn files_to_load(seen: &Observation) -> Load {
         return Load::Snapshot;
     }
     let has_large_log = seen.local.slow_to_load && seen.local.complete_data;
-    let needed = min_replicas_to_write(seen.members().len());
+    let needed = seen.settings.fence(seen.members().len());
     let primary = seen.primary().and_then(|primary| seen.server(&primary));
     let others_suffice = primary.is_some_and(|primary| fence::good_replicas(primary) >= needed);
     // While an option is invalid, nothing would switch the append-only file on again.

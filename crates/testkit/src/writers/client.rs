@@ -191,7 +191,7 @@ impl Client {
                 (server(access.primary(turn)?), PATIENCE)
             }
         };
-        let stream = TcpStream::connect_timeout(&address, ASKING)?;
+        let stream = crate::socket::connect(address, ASKING)?;
         // The kernel would go on sending a write that the client has given up, and deliver it while the data is compared.
         rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO))?;
         if matches!(self.kind, Kind::Insists(_)) {

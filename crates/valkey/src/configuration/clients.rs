@@ -9,11 +9,14 @@ use sha2::{Digest as _, Sha256};
 
 use super::users::{DEFAULT_USER, hashes_in};
 use crate::credentials::hexadecimal;
-use crate::limits::{CHARM_KEYS, CLIENT_RESOURCE_MAX_BYTES, SENTINEL_CHANNELS};
+use crate::limits::{
+    CHARM_KEYS, CLIENT_RESOURCE_MAX_BYTES, DECLARED_PATTERNS_MAX_BYTES, SENTINEL_CHANNELS,
+};
 
 /// Commands of every client: data, messages, transactions and scripts, and what libraries send when they connect.
 const COMMANDS: &str = "-@all +@read +@write +@keyspace +@pubsub +@transaction +@scripting +@connection -@admin \
      -@dangerous +info +role +time +sort +sort_ro +client|setinfo +client|no-touch +wait +waitaof +command \
+     +acl|whoami +client|list +lastsave \
      -script|kill -script|debug -function|kill -swapdb";
 
 /// What a client may do in addition if all keys are its own.
@@ -21,7 +24,7 @@ const WITH_ALL_KEYS: &str = "+keys +flushdb +flushall +restore";
 
 /// What a client may not do if others have keys, too. These commands ignore the pattern of the keys.
 const WITH_SOME_KEYS: &str = "-script|flush -function|flush -function|delete -function|restore -function|load -move \
-     -dbsize -randomkey -keys";
+     -randomkey -keys";
 
 /// What a user with the role `read-only` may not do.
 const READ_ONLY: &str = " -@write -publish -spublish -script|load -script|flush";
@@ -30,8 +33,28 @@ const READ_ONLY: &str = " -@write -publish -spublish -script|load -script|flush"
 ///
 /// Everything else that Valkey counts among the dangerous commands can stop replication or the failover, or reveal the
 /// internal passwords. That includes `CLIENT KILL` and `CLIENT PAUSE`: both can interrupt Sentinels and replicas.
-const ADMIN: &str =
-    " +acl|whoami +client|list +lastsave +latency +memory +slowlog +script|kill +function|kill";
+const ADMIN: &str = " +latency +memory +slowlog +script|kill +function|kill";
+
+/// Channels on which the server reports changes of keys. They reveal only names, which `SCAN` shows to everybody.
+///
+/// A server compares the pattern of `PSUBSCRIBE` letter by letter with those of the user, so the usual ones are listed.
+const EVENTS: [&str; 8] = [
+    "__redis__:invalidate",
+    "__keyevent@*__:*",
+    "__keyevent@0__:*",
+    "__keyevent@*__:expired",
+    "__keyevent@0__:expired",
+    "__keyevent@*:expired",
+    "__keyevent@*__:del",
+    "__keyevent@0__:del",
+];
+
+/// Beginnings of the channels that report the changes of one key.
+const KEYSPACES: [&str; 2] = ["__keyspace@*__:", "__keyspace@0__:"];
+
+/// The same commands of Sentinel under the names that Valkey 8 has added. An older Sentinel refuses these rules.
+const PRIMARY_COMMANDS: &str =
+    " +sentinel|get-primary-addr-by-name +sentinel|primary +sentinel|primaries";
 
 /// A hash that no password has. It marks the users that option `users` declares, so that they are recognized on every
 /// server, also after their declaration is gone.
@@ -49,7 +72,7 @@ const SENTINEL: &str = "resetkeys allchannels -@all +auth +hello +ping +role +co
 pub enum InvalidResource {
     /// The pattern could change the ACL file, or is too long.
     #[error(
-        "the requested keys must be 1 to {CLIENT_RESOURCE_MAX_BYTES} printable ASCII characters without spaces, quotes, backslashes, parentheses and `%`"
+        "the requested keys and channels must be printable ASCII characters without spaces, quotes, backslashes, parentheses and `%`: 1 to {CLIENT_RESOURCE_MAX_BYTES} for an application, up to {DECLARED_PATTERNS_MAX_BYTES} for a declared user"
     )]
     Characters,
     /// The pattern includes keys of the charm or channels of the Sentinels, and they cannot be taken out.
@@ -88,7 +111,24 @@ pub fn client_user(
     passwords: &[String],
     resource: &str,
 ) -> Result<String, InvalidResource> {
-    user(name, passwords, "", &[resource])
+    client_user_with_channels(name, passwords, resource, "")
+}
+
+/// As [`client_user`], with further patterns of `channels`, separated by spaces.
+///
+/// # Errors
+///
+/// [`InvalidResource`] if a pattern cannot be granted.
+pub fn client_user_with_channels(
+    name: &str,
+    passwords: &[String],
+    resource: &str,
+    channels: &str,
+) -> Result<String, InvalidResource> {
+    if resource.len().max(channels.len()) > CLIENT_RESOURCE_MAX_BYTES {
+        return Err(InvalidResource::Characters);
+    }
+    user(name, passwords, "", &[resource], channels)
 }
 
 /// Returns the line of a server's ACL file for a user that option `users` declares.
@@ -104,6 +144,24 @@ pub fn declared_user(
     role: &str,
     keys: &str,
 ) -> Result<String, InvalidResource> {
+    declared_user_with_channels(name, passwords, role, keys, "")
+}
+
+/// As [`declared_user`], with further patterns of `channels`, separated by spaces.
+///
+/// # Errors
+///
+/// [`InvalidResource`] if there is no such role, or the patterns cannot be granted.
+pub fn declared_user_with_channels(
+    name: &str,
+    passwords: &[String],
+    role: &str,
+    keys: &str,
+    channels: &str,
+) -> Result<String, InvalidResource> {
+    if keys.len().max(channels.len()) > DECLARED_PATTERNS_MAX_BYTES {
+        return Err(InvalidResource::Characters);
+    }
     let rules = match role {
         "read-only" => READ_ONLY,
         "read-write" => "",
@@ -112,7 +170,7 @@ pub fn declared_user(
         _ => return Err(InvalidResource::Role),
     };
     let keys: Vec<&str> = keys.split(' ').collect();
-    user(name, &marked(passwords), rules, &keys)
+    user(name, &marked(passwords), rules, &keys, channels)
 }
 
 /// Returns the line of a Sentinel's ACL file for a user that option `users` declares.
@@ -125,7 +183,7 @@ pub fn sentinel_declared_user(name: &str, passwords: &[String]) -> String {
 #[must_use]
 pub fn open_default_user() -> String {
     // All keys can always be granted.
-    user("default", &[], " nopass", &["*"]).unwrap_or_else(|_| DEFAULT_USER.to_owned())
+    user("default", &[], " nopass", &["*"], "").unwrap_or_else(|_| DEFAULT_USER.to_owned())
 }
 
 fn marked(passwords: &[String]) -> Vec<String> {
@@ -137,27 +195,34 @@ fn user(
     name: &str,
     passwords: &[String],
     rules: &str,
-    resources: &[&str],
+    keys: &[&str],
+    channels: &str,
 ) -> Result<String, InvalidResource> {
     let forbidden = |letter: char| !letter.is_ascii_graphic() || "\"'`\\()%".contains(letter);
-    let invalid = |resource: &&str| resource.is_empty() || resource.contains(forbidden);
-    let length = resources.join(" ").len();
-    if length > CLIENT_RESOURCE_MAX_BYTES || resources.iter().any(invalid) {
+    let channels: Vec<&str> = keys
+        .iter()
+        .copied()
+        .chain(channels.split_whitespace())
+        .collect();
+    if channels
+        .iter()
+        .any(|it| it.is_empty() || it.contains(forbidden))
+    {
         return Err(InvalidResource::Characters);
     }
-    // A server refuses any pattern beside the one for all channels.
-    let resources = if resources.contains(&"*") {
-        &["*"]
-    } else {
-        resources
-    };
-    let without = |reserved| -> Result<Vec<String>, InvalidResource> {
+    let (keys, channels) = (simplified(keys), simplified(&channels));
+    let without = |resources: &[&str], reserved| -> Result<Vec<String>, InvalidResource> {
         let all: Result<Vec<_>, _> = resources.iter().map(|it| patterns(it, reserved)).collect();
         Ok(all?.concat())
     };
-    let keys = without(CHARM_KEYS)?;
-    let channels = without(SENTINEL_CHANNELS)?;
-    let more = if resources.contains(&"*") {
+    let mut own_keys = without(keys, CHARM_KEYS)?;
+    let published = without(channels, SENTINEL_CHANNELS)?;
+    let (has_all_keys, writes) = (keys == ["*"], rules != READ_ONLY);
+    if has_all_keys {
+        // No pattern with `*` matches the empty name.
+        own_keys.push(String::new());
+    }
+    let more = if has_all_keys {
         WITH_ALL_KEYS
     } else {
         WITH_SOME_KEYS
@@ -165,15 +230,45 @@ fn user(
     let mut line = head(name, passwords);
     // Writing to a string cannot fail.
     let _ = write!(line, " resetkeys resetchannels {COMMANDS} {more}{rules}");
-    add(&mut line, '~', &keys);
-    add(&mut line, '&', resources);
-    if channels.len() > resources.len() && rules != READ_ONLY {
-        // Clients may listen to all of their channels, but publish only on those that are not the Sentinels'.
+    add(&mut line, '~', &own_keys);
+    add(&mut line, '&', channels);
+    if channels != ["*"] {
+        add(&mut line, '&', &EVENTS);
+        let of_keys = KEYSPACES
+            .iter()
+            .flat_map(|space| keys.iter().map(move |key| format!("{space}{key}")));
+        add(&mut line, '&', &of_keys.collect::<Vec<_>>());
+    }
+    if writes {
+        // Clients may listen to all of these channels, but publish neither events nor on those of the Sentinels.
         line.push_str(" -publish -spublish (+publish +spublish");
-        add(&mut line, '&', &channels);
+        add(&mut line, '&', &published);
         line.push(')');
     }
+    if has_all_keys && writes {
+        // `BY` and `GET` need the right to read every key. `STORE` still cannot write those of the charm.
+        line.push_str(" (+sort +sort_ro %R~*");
+        add(&mut line, '~', &own_keys[..own_keys.len() - 1]);
+        line.push(')');
+    } else if has_all_keys {
+        line.push_str(" (+sort_ro %R~*)");
+    }
     Ok(line)
+}
+
+/// A server refuses any pattern beside the one for everything.
+fn simplified<'a>(resources: &'a [&'a str]) -> &'a [&'a str] {
+    if resources.contains(&"*") {
+        &["*"]
+    } else {
+        resources
+    }
+}
+
+/// Returns the ACL file of a Sentinel of Valkey 8 or newer, whose clients may use both names of its commands.
+#[must_use]
+pub fn with_primary_commands(file: &str) -> String {
+    file.replace(SENTINEL, &format!("{SENTINEL}{PRIMARY_COMMANDS}"))
 }
 
 /// Returns the line of a Sentinel's ACL file for a client.
@@ -289,12 +384,12 @@ mod tests {
             let line = declared_user("app", &hash, role, keys);
             let end = line.as_deref().map(|line| {
                 assert!(is_declared(line), "{line}");
-                &line[line.find(" ~").unwrap_or_default()..]
+                &line[line.find(" ~").unwrap()..line.find(" &__").unwrap()]
             });
             assert_eq!(end, expected.as_ref().copied(), "{role} {keys}");
         }
         assert!(is_declared(&sentinel_declared_user("app", &hash)));
-        let many = format!("{}b", "a ".repeat(CLIENT_RESOURCE_MAX_BYTES / 2));
+        let many = format!("{}b", "a ".repeat(DECLARED_PATTERNS_MAX_BYTES / 2));
         assert!(declared_user("app", &hash, "read-write", &many).is_err());
     }
 }

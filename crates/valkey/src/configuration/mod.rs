@@ -4,8 +4,10 @@
 //! [`crate::Password`]). Paths are validated here. A value that could end its line or its quotes is an error; nothing
 //! is escaped.
 
+mod allowed;
 mod budget;
 mod clients;
+mod further;
 mod options;
 mod sentinel;
 mod server;
@@ -16,11 +18,14 @@ use std::path::Path;
 use crate::Endpoint;
 use crate::limits::TCP_KEEPALIVE;
 
+pub use allowed::{ALLOWED, Allowed};
 pub use budget::Budget;
 pub use clients::{
-    InvalidResource, client_user, declared_user, is_client_user, is_declared, open_default_user,
-    request_id, sentinel_client_user, sentinel_declared_user,
+    InvalidResource, client_user, client_user_with_channels, declared_user,
+    declared_user_with_channels, is_client_user, is_declared, open_default_user, request_id,
+    sentinel_client_user, sentinel_declared_user, with_primary_commands,
 };
+pub use further::{FurtherSettings, module_path, modules_in};
 pub use options::{
     EvictionPolicy, InvalidOption, LogLevel, MemoryLimit, Options, Persistence, max_lag_seconds,
     option_text,
@@ -63,8 +68,8 @@ impl Lines {
     }
 
     /// Adds the settings for listening and connecting.
-    fn add_network(&mut self, endpoint: &Endpoint) {
-        self.add("port", endpoint.port());
+    fn add_network(&mut self, endpoint: &Endpoint, tls_only: bool) {
+        self.add("port", if tls_only { 0 } else { endpoint.port() });
         // Listen on the unit's own address only, because several units may share a machine.
         self.add("bind", endpoint.host());
         if endpoint.address().is_some() {

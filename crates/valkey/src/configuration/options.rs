@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use super::FurtherSettings;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -36,6 +37,10 @@ pub struct InvalidOption {
 /// Options of the application with plain values. All but the ports concern servers and Sentinels.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "they are independent options"
+)]
 pub struct Options {
     /// Memory limit.
     pub max_memory: MemoryLimit,
@@ -67,6 +72,12 @@ pub struct Options {
     pub access_without_password: bool,
     /// Whether the units connect to each other with TLS.
     pub peer_tls: bool,
+    /// Whether the ports without TLS are closed.
+    pub tls_only: bool,
+    /// Whether a primary refuses writes while too few replicas are connected.
+    pub write_fence: bool,
+    /// Further settings of the servers.
+    pub further: FurtherSettings,
 }
 
 impl Default for Options {
@@ -87,6 +98,9 @@ impl Default for Options {
             tls: false,
             access_without_password: false,
             peer_tls: false,
+            tls_only: false,
+            write_fence: true,
+            further: FurtherSettings::default(),
         }
     }
 }
@@ -100,7 +114,7 @@ impl Options {
     ///
     /// [`InvalidOption`] for the first invalid value. Its text is meant for a status message.
     pub fn from_config(config: &Map<String, Value>) -> Result<Self, InvalidOption> {
-        let read = Reader(config);
+        let read = Config(config);
         let defaults = Self::default();
         let detection = read.number(
             "failure-detection-seconds",
@@ -115,10 +129,11 @@ impl Options {
                 expected: "expected another port than health-port".to_owned(),
             });
         }
+        let persistence = read.persistence()?;
         Ok(Self {
             max_memory: read.text("maxmemory")?.unwrap_or(defaults.max_memory),
             eviction: read.text("maxmemory-policy")?.unwrap_or(defaults.eviction),
-            persistence: read.text("persistence")?.unwrap_or(defaults.persistence),
+            persistence,
             detection: detection.map_or(defaults.detection, |it| {
                 Duration::from_secs(it).max(DETECTION_DEFAULT)
             }),
@@ -146,6 +161,9 @@ impl Options {
                 .flag("access-without-password")?
                 .unwrap_or(defaults.access_without_password),
             peer_tls: read.flag("peer-tls")?.unwrap_or(defaults.peer_tls),
+            tls_only: read.flag("tls-only")?.unwrap_or(defaults.tls_only),
+            write_fence: read.flag("write-fence")?.unwrap_or(defaults.write_fence),
+            further: read.further(persistence)?,
         })
     }
 }
@@ -173,12 +191,12 @@ pub fn option_text<T: FromStr<Err = String>>(
     config: &Map<String, Value>,
     name: &'static str,
 ) -> Result<Option<T>, InvalidOption> {
-    Reader(config).text(name)
+    Config(config).text(name)
 }
 
-struct Reader<'a>(&'a Map<String, Value>);
+struct Config<'a>(&'a Map<String, Value>);
 
-impl Reader<'_> {
+impl Config<'_> {
     /// Parses a text option. An empty text means that the option is not set.
     fn text<T: FromStr<Err = String>>(
         &self,
@@ -186,8 +204,8 @@ impl Reader<'_> {
     ) -> Result<Option<T>, InvalidOption> {
         let text = match self.0.get(name) {
             None | Some(Value::Null) => return Ok(None),
-            Some(Value::String(text)) if text.trim().is_empty() => return Ok(None),
-            Some(Value::String(text)) => text.trim().to_owned(),
+            Some(Value::String(text)) if input::bare(text).is_empty() => return Ok(None),
+            Some(Value::String(text)) => input::bare(text).to_owned(),
             Some(other) => other.to_string(),
         };
         text.parse().map(Some).map_err(|expected| InvalidOption {
@@ -195,6 +213,67 @@ impl Reader<'_> {
             value: text.chars().take(40).collect(),
             expected,
         })
+    }
+
+    /// Returns a text option as it is.
+    fn raw(&self, name: &str) -> &str {
+        self.0
+            .get(name)
+            .and_then(Value::as_str)
+            .map_or("", input::bare)
+    }
+
+    /// Parses option `persistence`, for which Canonical's charm has the name `persistence-mode`.
+    fn persistence(&self) -> Result<Persistence, InvalidOption> {
+        let of = |name| match input::keyword(self.raw(name)).as_str() {
+            "rdb+aof" | "aof+rdb" => Ok(Some(Persistence::Aof)),
+            _ => self.text(name),
+        };
+        match (
+            of("persistence")?.unwrap_or(Persistence::Aof),
+            of("persistence-mode")?,
+        ) {
+            (own, None) | (Persistence::Aof, Some(own)) => Ok(own),
+            (own, Some(mode)) if own == mode => Ok(own),
+            (own, Some(mode)) => Err(InvalidOption {
+                name: "persistence-mode",
+                value: mode.to_string(),
+                expected: format!("option persistence is {own}: reset one of them"),
+            }),
+        }
+    }
+
+    /// Parses option `server-settings`, and the options that stand for one of its lines.
+    fn further(&self, persistence: Persistence) -> Result<FurtherSettings, InvalidOption> {
+        let invalid = |name, value: &str, expected| InvalidOption {
+            name,
+            value: value.chars().take(40).collect(),
+            expected,
+        };
+        let mut further = FurtherSettings::read(self.raw("server-settings"))
+            .map_err(|(setting, why)| invalid("server-settings", &setting, why))?;
+        // As in Canonical's charm, these modes have no use for save points.
+        let saves = !matches!(
+            input::keyword(self.raw("persistence-mode")).as_str(),
+            "aof" | "none"
+        );
+        for (option, setting) in [
+            ("notify-keyspace-events", "notify-keyspace-events"),
+            ("aof-appendfsync", "appendfsync"),
+            ("rdb-save-points", "save"),
+        ] {
+            let value = self.raw(option);
+            if !value.is_empty() && (saves || setting != "save") {
+                further
+                    .add(setting, value)
+                    .map_err(|why| invalid(option, value, why))?;
+            }
+        }
+        if persistence == Persistence::Rdb && further.save_points() == Some("") {
+            let why = "persistence=rdb needs save points; for no snapshots, set persistence=none";
+            return Err(invalid("server-settings", "save", why.to_owned()));
+        }
+        Ok(further)
     }
 
     fn flag(&self, name: &'static str) -> Result<Option<bool>, InvalidOption> {
@@ -265,38 +344,11 @@ impl FromStr for Bytes {
                 "expected bytes with a unit, such as 256mb or 2gb, at least {REPL_BACKLOG_MIN_BYTES} bytes"
             )
         };
-        bytes(text)
+        input::size(text)
             .filter(|n| *n >= REPL_BACKLOG_MIN_BYTES)
             .map(Self)
             .ok_or_else(expected)
     }
-}
-
-/// Parses a size such as `512mb`.
-///
-/// `kb`, `mb`, `gb`, `tb` and `KiB` etc. are powers of 1024. As in Valkey's configuration file, `k`, `m` and `g` are
-/// powers of 1000.
-fn bytes(text: &str) -> Option<u64> {
-    let split = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let factor: u64 = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "m" => 1_000_000,
-        "g" => 1_000_000_000,
-        "kb" | "kib" => 1 << 10,
-        "mb" | "mib" => 1 << 20,
-        "gb" | "gib" => 1 << 30,
-        "tb" | "tib" => 1 << 40,
-        _ => return None,
-    };
-    number
-        .parse::<u64>()
-        .ok()?
-        .checked_mul(factor)
-        .filter(|n| i64::try_from(*n).is_ok())
 }
 
 /// Memory limit of a server.
@@ -312,6 +364,8 @@ pub enum MemoryLimit {
     Bytes(u64),
     /// A percentage of the unit's memory.
     Percent(u8),
+    /// Thousandths of the unit's memory, for a percentage with decimals.
+    Permille(u16),
 }
 
 impl MemoryLimit {
@@ -321,7 +375,8 @@ impl MemoryLimit {
     #[must_use]
     pub const fn bytes(self, total_bytes: Option<u64>) -> u64 {
         match (self, total_bytes) {
-            (Self::Auto | Self::None, _) | (Self::Percent(_), None) => 0,
+            (Self::Auto | Self::None, _) | (Self::Percent(_) | Self::Permille(_), None) => 0,
+            (Self::Permille(share), Some(total)) => total / 1000 * share as u64,
             (Self::Bytes(bytes) | Self::Chosen(bytes), _) => bytes,
             (Self::Percent(percent), Some(total)) => total / 100 * percent as u64,
         }
@@ -332,14 +387,13 @@ impl FromStr for MemoryLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let limit = match text.strip_suffix('%') {
-            Some(share) => share
-                .trim()
-                .parse()
-                .ok()
-                .filter(|percent| (1..=95).contains(percent))
-                .map(Self::Percent),
-            None => match bytes(text) {
+        let limit = match input::permille(text) {
+            Some(share @ 10..=950) if share % 10 == 0 => {
+                u8::try_from(share / 10).ok().map(Self::Percent)
+            }
+            Some(share @ 10..=950) => u16::try_from(share).ok().map(Self::Permille),
+            Some(_) => None,
+            None => match input::size(text) {
                 Some(0) => Some(Self::None),
                 other => other
                     .filter(|n| *n >= MEMORY_LIMIT_MIN_BYTES)
@@ -380,7 +434,7 @@ macro_rules! words {
             type Err = String;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                match text.to_ascii_lowercase().as_str() {
+                match input::keyword(text).as_str() {
                     $($word => Ok(Self::$variant),)+
                     _ => Err(format!("expected one of: {}", [$($word),+].join(", "))),
                 }
@@ -516,6 +570,64 @@ mod tests {
             for name in ["maxmemory", "maxmemory-policy", "persistence", "repl-backlog-size"] {
                 let _ = read(json!({ name: text.clone() }));
             }
+        }
+    }
+
+    fn options(pairs: &[(&str, &str)]) -> Result<Options, String> {
+        let config = pairs
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), Value::from(*value)));
+        Options::from_config(&config.collect()).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn other_spellings_and_the_names_of_canonicals_charm_mean_the_same() {
+        for (typed, clean) in [
+            (("maxmemory", "4Gi"), ("maxmemory", "4gb")),
+            (("maxmemory", "\"1.5 GB\""), ("maxmemory", "1536mb")),
+            (("maxmemory", "75.0 %"), ("maxmemory", "75%")),
+            (
+                ("maxmemory-policy", "ALLKEYS_LRU"),
+                ("maxmemory-policy", "allkeys-lru"),
+            ),
+            (("persistence-mode", "RDB"), ("persistence", "rdb")),
+            (("persistence-mode", "RDB+AOF"), ("persistence", "aof")),
+            (
+                ("aof-appendfsync", "Always"),
+                ("server-settings", "appendfsync always"),
+            ),
+            (
+                ("rdb-save-points", " 60  10"),
+                ("server-settings", "save 60 10"),
+            ),
+        ] {
+            assert_eq!(
+                options(&[typed]).unwrap(),
+                options(&[clean]).unwrap(),
+                "{typed:?}"
+            );
+        }
+        let limit = options(&[("maxmemory", "12.5%")]).unwrap().max_memory;
+        assert_eq!(limit.bytes(Some(8000)), 1000);
+        for (contradiction, expected) in [
+            (
+                [("persistence", "none"), ("persistence-mode", "RDB")],
+                "reset one",
+            ),
+            (
+                [
+                    ("server-settings", "appendfsync no"),
+                    ("aof-appendfsync", "always"),
+                ],
+                "twice",
+            ),
+            (
+                [("persistence", "rdb"), ("server-settings", "save \"\"")],
+                "persistence=none",
+            ),
+        ] {
+            let why = options(&contradiction).unwrap_err();
+            assert!(why.contains(expected), "{why}");
         }
     }
 }

@@ -48,6 +48,8 @@ pub struct SentinelTls {
     pub file: PathBuf,
     /// How it connects to servers and to the other Sentinels.
     pub peers: PeerTls,
+    /// Whether it has no port without TLS.
+    pub only: bool,
 }
 
 impl SentinelSettings {
@@ -61,7 +63,7 @@ impl SentinelSettings {
     pub fn render(&self) -> Result<String, InvalidSetting> {
         let mut lines = Lines::default();
         let named = self.endpoint.address().is_none() || self.primary.address().is_none();
-        lines.add_network(&self.endpoint);
+        lines.add_network(&self.endpoint, self.is_tls_only());
         lines.add("daemonize", "no");
         lines.add("logfile", "\"\"");
         lines.add("loglevel", self.log_level);
@@ -103,10 +105,14 @@ impl SentinelSettings {
     }
 
     fn add_tls(&self, lines: &mut Lines) -> Result<(), InvalidSetting> {
-        let Some(SentinelTls { file, peers }) = &self.tls else {
+        let Some(SentinelTls { file, peers, .. }) = &self.tls else {
             return Ok(());
         };
         add_tls(lines, file, Some(peers), SENTINEL_TLS_PORT)
+    }
+
+    fn is_tls_only(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.only)
     }
 
     /// Returns the endpoint by which this Sentinel knows a process.
@@ -276,6 +282,8 @@ impl SentinelSettings {
     fn with_ports(&self, line: &str) -> String {
         let mut words: Vec<&str> = line.split(' ').collect();
         let (at, process) = match words[..] {
+            ["port", _] if self.is_tls_only() => return "port 0".to_owned(),
+            ["port", _] => return format!("port {}", self.endpoint.port()),
             ["sentinel", "announce-port", _] => (2, &self.endpoint),
             ["sentinel", "known-sentinel", _, _, _, ..] => (4, &self.endpoint),
             ["sentinel", "monitor" | "known-replica", _, _, _, ..] => (4, &self.primary),
@@ -408,6 +416,7 @@ mod tests {
         let mut with_tls = plain.clone();
         let authorities = "/etc/ca.pem".into();
         with_tls.tls = Some(SentinelTls {
+            only: false,
             file: "/etc/s.pem".into(),
             peers: PeerTls {
                 authorities,

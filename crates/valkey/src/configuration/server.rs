@@ -63,7 +63,7 @@ pub struct ServerSettings {
     pub start_from: StartFrom,
     /// Memory of the unit in bytes, if known.
     pub memory_total_bytes: Option<u64>,
-    /// Options of the application.
+    /// Options of the application. Its `tls_only` says whether this server has no port without TLS.
     pub options: Options,
     /// Absolute path of the file with the server's key and certificates. With `None`, clients cannot connect with TLS.
     pub tls_file: Option<PathBuf>,
@@ -198,6 +198,7 @@ impl ServerSettings {
                 lines.add(name, if empty { "\"\"" } else { value.as_str() });
             }
         }
+        self.options.further.render(&mut lines, self.version);
         Ok(lines.0)
     }
 
@@ -206,7 +207,7 @@ impl ServerSettings {
     }
 
     fn add_network(&self, lines: &mut Lines) {
-        lines.add_network(&self.endpoint);
+        lines.add_network(&self.endpoint, self.options.tls_only);
         lines.add("tcp-backlog", 511);
         lines.add("timeout", 0);
     }
@@ -313,7 +314,10 @@ impl ServerSettings {
         let needs_snapshots = options.persistence == Persistence::Rdb;
         vec![
             ("appendonly", if aof { "yes" } else { "no" }.to_owned()),
-            ("save", save.to_owned()),
+            (
+                "save",
+                options.further.save_points().unwrap_or(save).to_owned(),
+            ),
             (SERVE_STALE, "yes".to_owned()),
             // For restores to a point in time. It costs 16 bytes a second.
             (crate::aof::TIMESTAMPS, "yes".to_owned()),
@@ -378,18 +382,21 @@ impl ServerSettings {
     /// Returns the settings from options that a server reads only when it starts.
     ///
     /// An option that is listed here is rendered, and changing it restarts the units one at a time.
-    fn start_only(&self) -> [(&'static str, String); 2] {
-        [
+    fn start_only(&self) -> Vec<(&'static str, String)> {
+        let mut all = vec![
             ("databases", self.options.databases.to_string()),
             ("io-threads", self.options.io_threads.to_string()),
-        ]
+        ];
+        all.extend(self.options.further.start_only());
+        all
     }
 
     /// Returns the settings that only a restart applies, as one text to compare.
     #[must_use]
     pub fn restart_digest(&self) -> String {
-        self.start_only()
-            .map(|(name, value)| format!("{name}={value}"))
+        let all = self.start_only().into_iter();
+        all.map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>()
             .join(" ")
     }
 
@@ -520,6 +527,9 @@ mod tests {
         let mut other = settings();
         // Without `..`, so that a new option has to appear here.
         other.options = Options {
+            further: super::super::FurtherSettings::read("save 5 5").unwrap(),
+            tls_only: false,
+            write_fence: false,
             max_memory: MemoryLimit::Bytes(4 << 30),
             eviction: EvictionPolicy::AllKeysLru,
             persistence: Persistence::Rdb,

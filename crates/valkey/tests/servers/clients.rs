@@ -360,8 +360,7 @@ async fn declared_users_have_the_rights_of_their_role_and_keep_their_mark() {
     const DATA: [&str; 5] = ["GET a:1", "SCAN 0", "EVAL x 0", "SUBSCRIBE a:1", "INFO"];
     const WRITES: [&str; 4] = ["SET a:1 x", "DEL a:1", "PUBLISH a:1 x", "SCRIPT LOAD x"];
     const ALL_KEYS: [&str; 4] = ["FLUSHALL", "KEYS *", "SET b x", "FUNCTION FLUSH"];
-    const INSIGHT: [&str; 5] = [
-        "CLIENT LIST",
+    const INSIGHT: [&str; 4] = [
         "SLOWLOG GET",
         "LATENCY LATEST",
         "MEMORY STATS",

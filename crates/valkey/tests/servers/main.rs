@@ -16,6 +16,7 @@ mod ignored_hellos;
 mod membership;
 mod names;
 mod replay;
+mod rights;
 mod snapshots;
 mod stopping;
 mod switchover;

@@ -58,6 +58,12 @@ impl PebbleWorkload {
             .await
     }
 
+    /// Leaves the readiness to the check `member` until the server's next start, for a server without a plain port. It
+    /// would log every connection of Pebble to its port for TLS as an error.
+    pub async fn stop_probing_server(&self) -> Result<(), PebbleError> {
+        self.set_checks(&[Service::Server.name()], true).await
+    }
+
     /// Makes the pod not ready before the start of a server replaces the check `server`.
     pub(super) async fn hold_readiness(&self) -> Result<(), PebbleError> {
         let was_ready = self.client().health(Some(Level::Ready), &[]).await?;

@@ -113,9 +113,9 @@ impl SystemdWorkload {
     }
 
     /// Returns what the server's service has logged since then, on one line.
-    pub(crate) async fn server_log(&self, since: jiff::Timestamp) -> String {
+    pub(crate) async fn log(&self, service: Service, since: jiff::Timestamp) -> String {
         use crate::limits::{START_LOG_BYTES_MAX, START_LOG_LINES_MAX};
-        let unit = self.names.service(Service::Server);
+        let unit = self.names.service(service);
         let since_s = since.as_second().unsigned_abs();
         systemctl::journal_end(&unit, since_s, START_LOG_LINES_MAX, START_LOG_BYTES_MAX).await
     }

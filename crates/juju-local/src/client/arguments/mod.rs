@@ -1,4 +1,4 @@
-//! The commands and their flags. Names are those of `juju`, except for `--wait`, `handle` and `destroy`.
+//! The commands and their flags. Names are those of `juju`, except for `--wait`, `connect`, `handle` and `destroy`.
 //!
 //! This file lists the commands. Their arguments are in `details`.
 
@@ -124,6 +124,8 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
+    /// Open a client on the primary of the database
+    Connect(super::primary::Connect),
     /// Run an action on units
     Run(Run),
     /// Run a shell command in the hook context of units
