@@ -4,6 +4,7 @@ use super::{drift, restart, sentinel};
 use crate::{
     Plan,
     facts::Consensus,
+    limits::{FENCE_ENGAGED, REPLICAS_MAX},
     locking,
     names::UnitName,
     observation::{Observation, Process, Role, Server},
@@ -28,12 +29,26 @@ pub(super) fn take_role(seen: &Observation, server: &Server) -> Option<Plan> {
     match Succession::of(seen) {
         Succession::Keep(primary) => follow(seen, server, &primary),
         // The primary may need this replica before it accepts writes.
-        Succession::Await(reason @ Reason::TooFewSentinels { .. }) => {
-            await_copy(seen, server).or(Some(Plan::Poll(reason)))
-        }
+        Succession::Await(reason @ Reason::TooFewSentinels { .. }) => await_copy(seen, server)
+            .or_else(|| give_up_fence(seen, server))
+            .or(Some(Plan::Poll(reason))),
         Succession::Await(reason) => Some(meanwhile(seen, server, reason)),
         decided => Some(plan_succession(seen, decided)),
     }
+}
+
+/// Plans to remove the write fence of a primary that is left alone. That is when an administrator switches it off.
+fn give_up_fence(seen: &Observation, server: &Server) -> Option<Plan> {
+    // Any other high value closes the server for another reason.
+    let is_fence = |value| value == FENCE_ENGAGED || (1..REPLICAS_MAX as u64).contains(&value);
+    let is_fenced = server.role == Role::Primary && server.min_replicas.is_some_and(is_fence);
+    (seen.settings.unfenced && is_fenced && !seen.membership_busy()).then(|| {
+        let on = vec![seen.me.clone()];
+        Plan::act(
+            vec![Step::SetMinReplicas { on, value: 0 }],
+            "the write fence is switched off",
+        )
+    })
 }
 
 /// Plans what [`Succession`] asks of this unit: to promote, confirm or start a primary.
