@@ -108,24 +108,55 @@ failover-history:
 
 import-data:
   description: |
-    Copies the data set of another Valkey or Redis server into this application. Runs on the primary. The
-    action only reads from the other server. Your current data stays unchanged until the copy is complete;
-    then the copy replaces it in one step. First stop the programs that write to the other server.
+    Copies the data of another Valkey or Redis server, or of a snapshot, into this application. Runs on the
+    primary, and changes nothing on the other server. Your current data stays unchanged until the copy is
+    complete; then the copy replaces it in one step. First stop the programs that write to the other server,
+    or add `follow`. Give one of `host`, `file` and `object`.
   params:
     host:
       type: string
-      description: Address or name of the other server.
+      description: Address or name of the other server. With `sentinel`, up to 16 of its Sentinels, separated by commas.
     port:
       type: integer
       minimum: 1
       maximum: 65535
       default: 6379
-      description: Port of the other server, without TLS.
+      description: Port of the other server.
+    sentinel:
+      type: string
+      description: Name under which the Sentinels in `host` know the other server, such as `mymaster`.
+    sentinel-port:
+      type: integer
+      minimum: 1
+      maximum: 65535
+      default: 26379
+      description: Port of those Sentinels.
+    tls:
+      type: boolean
+      default: false
+      description: Connect with TLS. Without `tls-ca-chain` in the secret, the authorities of the system count.
+    tls-any-name:
+      type: boolean
+      default: false
+      description: Connect with TLS, and accept a certificate from `tls-ca-chain` whatever its names are.
     secret:
       type: string
       description: >-
-        URI of a secret with the key `password` and, if the server has named users, `username`. Grant the
-        secret to the application. Without a secret, the action connects without a login.
+        URI of a secret with the key `password` and, as needed, `username`, `sentinel-password`,
+        `sentinel-username`, `tls-ca-chain`, `tls-certificate` and `tls-key`. Grant the secret to the
+        application. Without a secret, the action connects without a login.
+    follow:
+      type: boolean
+      default: false
+      description: >-
+        Copy in the background and then follow the other server's writes, until complete-import or
+        cancel-import. Clients of this application get the error NOPERM meanwhile.
+    file:
+      type: string
+      description: Path of a snapshot on this unit, such as /tmp/dump.rdb.
+    object:
+      type: string
+      description: Name of a snapshot in the bucket of the store for backups, with its folders.
     replace:
       type: boolean
       default: false
@@ -137,7 +168,22 @@ import-data:
         Import even if the other server accepts writes, some of which will then be missing. Useful for a
         trial run.
     format: *format
-  required: [host]
+  additionalProperties: false
+
+complete-import:
+  description: |
+    Ends an import with `follow`, once the programs that write to the other server have stopped. Runs on the
+    primary. Applies the last write, compares the numbers of keys and a sample, and lets clients in. If the
+    other server still accepts writes, the action fails and the import goes on.
+  params:
+    format: *format
+  additionalProperties: false
+
+cancel-import:
+  description: |
+    Gives up an import with `follow`: deletes what it has copied, and lets clients in. Runs on the primary.
+  params:
+    format: *format
   additionalProperties: false
 
 create-backup:

@@ -22,7 +22,7 @@ use testkit::{
     hooks,
     load::{Load, Shape, fill},
     model::{Model, Unit},
-    stores::{self, Server, act, list_until, service_process},
+    stores::{self, Server, act, list_until, peak_mib, service_process},
 };
 
 const LIMIT: Duration = Duration::from_secs(1800);
@@ -50,16 +50,6 @@ fn finish(model: &Model, unit: &Unit, action: &str) -> Duration {
     });
     assert!(end["Ok"].is_string(), "{end}");
     begun.elapsed()
-}
-
-fn peak_mib(model: &Model, unit: &Unit) -> u64 {
-    let process = service_process(model, &unit.name).expect("the service runs");
-    let status = fs::read_to_string(format!("/proc/{process}/status")).expect("a process");
-    let kib = status
-        .split_whitespace()
-        .skip_while(|it| *it != "VmHWM:")
-        .nth(1);
-    kib.and_then(|it| it.parse::<u64>().ok()).expect("a peak") / 1024
 }
 
 fn main() {

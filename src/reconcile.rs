@@ -11,6 +11,7 @@
 //! The [`planner`] makes the decisions; `observe` only reads, and `apply` only acts. Each concern returns [`Note`]s, from
 //! which the statuses and the next wake-up are made.
 
+mod import;
 mod outcome;
 pub mod pacing;
 mod progress;
@@ -120,6 +121,7 @@ pub(crate) async fn run_with(
         notes.extend(rolling_update::reconcile(ctx).await);
         notes.extend(name_service::note(ctx).await);
         notes.extend(monitoring::reconcile(ctx).await?);
+        notes.extend(Box::pin(import::reconcile(ctx)).await);
         notes.extend(backup_store::reconcile(ctx).await?);
         let warning = observe::warning(ctx).await.filter(|_| seen.leader);
         notes.extend(warning.map(|it| Note::permanent(it.short())));

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, os::unix::fs::MetadataExt as _};
 use anyhow::Context as _;
 use tracing::info;
 
+use crate::data::import_files::SourceLogin;
 use crate::{
     data::backup_files::{File as _, Settings},
     settings,
@@ -240,15 +241,20 @@ async fn stop_watch(ctx: &Context) -> anyhow::Result<()> {
 ///
 /// When it does not exit.
 pub async fn stop_backup(ctx: &Context) -> anyhow::Result<()> {
-    if let Some(workload) = &ctx.workload
-        && workload
-            .read(&workload.layout().backup_file(Settings::NAME))
+    let Some(workload) = &ctx.workload else {
+        return Ok(());
+    };
+    for name in [Settings::NAME, SourceLogin::NAME] {
+        if workload
+            .read(&workload.layout().backup_file(name))
             .await
             .is_ok_and(|it| it.is_some())
-    {
-        workload
-            .stop(Service::Backup, Stop::surely(SMALL_STOP_LIMIT))
-            .await?;
+        {
+            workload
+                .stop(Service::Backup, Stop::surely(SMALL_STOP_LIMIT))
+                .await?;
+            break;
+        }
     }
     Ok(())
 }

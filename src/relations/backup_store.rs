@@ -1,5 +1,5 @@
 //! The store for backups: the relations `s3-credentials`, `azure-credentials` and `gcs-credentials`, or the option
-//! `backup-store`. While there is one, the backup service runs. No hook talks to the store itself.
+//! `backup-store`. While there is one, or an import, the backup service runs. No hook talks to the store itself.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,10 @@ use tracing::warn;
 
 use crate::{
     apply,
-    data::backup_files::{Closure, File as _, Settings, State},
+    data::{
+        backup_files::{Closure, File as _, Settings, State},
+        import_files::SourceLogin,
+    },
     unit::{context::Context, note::Note, secrets},
 };
 use backup::{Location, Policy, Provider, Proxies, Store};
@@ -52,7 +55,8 @@ pub async fn reconcile(ctx: &Context) -> anyhow::Result<Vec<Note>> {
     let configured = Box::pin(configure(ctx, &workload, &mut notes)).await;
     let mut note = None;
     let mut started = Ok(());
-    if Settings::read(&workload).await.is_some()
+    let imports = SourceLogin::read(&workload).await.is_some();
+    if (imports || Settings::read(&workload).await.is_some())
         && ctx.juju.mine.state == UnitState::Member
         && !ctx.juju.dying
     {
@@ -80,7 +84,9 @@ pub async fn reconcile(ctx: &Context) -> anyhow::Result<Vec<Note>> {
             )));
         }
     }
-    if Closure::read(&workload).await.is_some() {
+    if imports {
+        note = None;
+    } else if Closure::read(&workload).await.is_some() {
         let state = State::read(&workload).await.unwrap_or_default();
         note = Some(state.note_while_closed());
     }

@@ -498,3 +498,27 @@ pub const REFUSAL_AGE_MAX_S: u64 = 24 * 3600;
 
 /// Number of refusals that `status-detail` shows.
 pub const REFUSALS_SHOWN_MAX: usize = 10;
+
+/// Interval at which a restore or an import looks whether the watchers have shut clients out, or let them in.
+pub const CLOSURE_POLL: Duration = Duration::from_millis(20);
+
+/// Lag of an import from which on the status no longer calls it in sync.
+pub const IMPORT_LAG_SHOWN: Duration = Duration::from_secs(2);
+
+/// Longest reason of an import's trouble in a status, in characters.
+pub const IMPORT_REASON_MAX: usize = 400;
+
+/// Interval at which an import measures its lag, and asks the source's Sentinels for their primary.
+pub const IMPORT_LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Longest pause between two attempts to follow the source. Its backlog keeps the missed writes only for a while.
+pub const IMPORT_RETRY_MAX: Duration = Duration::from_secs(4);
+
+/// Time without a write from which `complete-import` concludes that the source's writers have stopped.
+pub const IMPORT_QUIET: Duration = Duration::from_millis(500);
+
+/// Longest time that `complete-import` waits for the source's last write.
+pub const IMPORT_CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
+
+/// Number of copies after which an import gives up if the last one has broken off.
+pub const IMPORT_COPIES_MAX: u64 = 10;

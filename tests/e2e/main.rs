@@ -23,6 +23,7 @@ mod faults;
 mod frozen_primary;
 mod health;
 mod hooks;
+mod imports;
 mod large_data;
 mod lifecycle;
 mod limits;

@@ -52,6 +52,16 @@ fn scaling_pods_up_and_down_loses_nothing() {
 }
 
 #[test]
+fn a_move_goes_on_when_the_primary_is_evicted() {
+    let _net = Net::enter();
+    let model = Model::in_pods().with_units(3);
+    testkit::foreign::move_in(&model, 3, |primary| {
+        model.handle(&["evict", &primary.name]);
+        model.promoted(primary);
+    });
+}
+
+#[test]
 fn an_evicted_primary_switches_over_and_a_refresh_replaces_one_pod_at_a_time() {
     let (pods, settled) = Pods::deployed(3);
     let primary = settled.primary;

@@ -1,16 +1,16 @@
 //! The parts of the interface that only a running application shows: results of actions, the answers to related
 //! applications, secrets, and the page of metrics.
 
-use std::{fs, net::IpAddr, os::unix::fs::PermissionsExt as _, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
 use serde_json::Value;
+use testkit::foreign::{Foreign, run};
 use testkit::{
     hooks::exec,
     model::{A_UNIT, Model, Unit},
     programs::repository,
     prometheus,
-    valkey_cluster::{Process, server_program},
-    wire::Wire,
+    valkey_cluster::server_program,
 };
 
 use crate::list::{self, Found};
@@ -123,37 +123,17 @@ fn secret(found: &mut Found, model: &Model, label: &str) {
 }
 
 fn import(found: &mut Found, model: &Model, primary: &Unit) {
-    // The model owns the whole network of its units, so no other test uses this address.
-    let unit = primary.address.to_string();
-    let host = format!("{}.250", unit.rsplit_once('.').unwrap().0);
-    let (address, port) = (host.parse::<IpAddr>().unwrap(), 6390);
-    let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().to_str().unwrap();
-    let _source = Process::start(
-        &server_program(),
-        &[
-            "--bind",
-            &host,
-            "--port",
-            &port.to_string(),
-            "--dir",
-            place,
-            "--protected-mode",
-            "no",
-        ],
-        &directory.path().join("log"),
-    );
-    model.wait_until("the source has a key", PATIENCE, || {
-        let wire = Wire::anonymous((address, port).into(), PATIENCE);
-        let written = wire.and_then(|mut wire| wire.call(&["SET", "key", "value"]));
-        written.map_err(|error| error.to_string())
-    });
-    act_with_fields(
-        found,
-        model,
-        &primary.name,
-        &format!("import-data host={host} port={port}"),
-    );
+    let source = Foreign::start(model, &server_program(), 6390, "");
+    run(&mut source.wire(model), "SET key value");
+    let mut act = |words: &str| act_with_fields(found, model, &primary.name, words);
+    act(&source.import(""));
+    for end in ["cancel-import", "complete-import"] {
+        act(&source.import("follow=true replace=true"));
+        if end == "complete-import" {
+            testkit::hooks::says(model, &primary.name, &["in sync"]);
+        }
+        act(end);
+    }
 }
 
 fn deploy_client(model: &Model) {

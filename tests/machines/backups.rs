@@ -22,3 +22,18 @@ fn backups_work_under_systemd_and_leave_no_process() {
         .machines
         .until("valkey/0", "! systemctl is-active valkey-0-backup.service");
 }
+
+#[test]
+fn a_move_needs_no_store_and_goes_on_after_a_restart_of_the_service() {
+    let mut world = World::new(1);
+    let primary = world.settled(1).primary;
+    world.verify(&primary).expect_nothing_lost();
+    testkit::foreign::move_in(&world.model, 1, |unit| {
+        world
+            .machines
+            .until(&unit.name, "systemctl restart valkey-0-backup.service");
+    });
+    world
+        .machines
+        .until("valkey/0", "! systemctl is-active valkey-0-backup.service");
+}

@@ -320,6 +320,11 @@ impl Store {
         Ok(listed.map_err(|it| StoreError::of(&it))??.objects)
     }
 
+    /// Returns the size of an object.
+    pub async fn size(&self, name: &str) -> Result<u64, StoreError> {
+        Ok(self.service().head(&self.path(name)).await?.size)
+    }
+
     /// Reads a range of an object, or less if the object ends before.
     pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         let options = GetOptions::new().with_range(Some(range));

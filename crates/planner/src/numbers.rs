@@ -1,6 +1,7 @@
 //! Numbers that keep a set of Sentinels and replicas safe, depending on the number of members.
 
 pub mod copies;
+pub mod imports;
 
 /// Returns how many Sentinels must vote for a failover: more than half of the members.
 #[must_use]

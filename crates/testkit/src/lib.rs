@@ -23,6 +23,7 @@ pub mod declared;
 pub mod drills;
 pub mod failing_starts;
 pub mod files;
+pub mod foreign;
 pub mod hooks;
 pub mod large_data;
 pub mod load;

@@ -127,6 +127,21 @@ pub fn newest_valkey() -> PathBuf {
     )
 }
 
+/// Returns the path of a Redis: `6.2.6`, `8.8.0` or `distribution`.
+///
+/// # Panics
+///
+/// If it was not installed. A test that needs it must not pass without it.
+#[must_use]
+pub fn redis(version: &str) -> PathBuf {
+    let home = || Path::new(&std::env::var_os("HOME").unwrap_or_default()).join(".cache");
+    let cache = std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from);
+    present(
+        cache.join(format!("valkey-operator/redis/{version}/bin/redis-server")),
+        "redis",
+    )
+}
+
 /// Returns the path of Pebble.
 ///
 /// # Panics

@@ -100,9 +100,7 @@ impl Server {
 
     /// Starts versitygw with TLS, at an address that the units of a model can reach.
     pub fn beside(model: &Model) -> Self {
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-        socket.connect((model.units()[0].address, 9)).unwrap();
-        Self::s3(socket.local_addr().unwrap().ip(), true)
+        Self::s3(own_address(model), true)
     }
 
     /// Starts Azurite with one container.
@@ -462,4 +460,22 @@ pub fn recover_a_deleted_key(model: &Model) -> Server {
     .unwrap();
     assert_eq!(call(&["GET", "precious"]).as_deref(), Some("yes"));
     server
+}
+
+/// Returns the peak memory of a unit's backup service.
+pub fn peak_mib(model: &Model, unit: &crate::model::Unit) -> u64 {
+    let process = service_process(model, &unit.name).expect("the service runs");
+    let status = fs::read_to_string(format!("/proc/{process}/status")).expect("a process");
+    let kib = status
+        .split_whitespace()
+        .skip_while(|it| *it != "VmHWM:")
+        .nth(1);
+    kib.and_then(|it| it.parse::<u64>().ok()).expect("a peak") / 1024
+}
+
+/// Returns the address at which the units of a model reach this process.
+pub fn own_address(model: &Model) -> IpAddr {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+    socket.connect((model.units()[0].address, 9)).unwrap();
+    socket.local_addr().unwrap().ip()
 }

@@ -12,8 +12,11 @@ use redis::{AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisResu
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::rustls::ClientConfig;
 
-use crate::limits::{COMMAND_TIMEOUT, CONNECT_TIMEOUT, FULL_RETRY, REPLY_WORD_MAX_BYTES};
+use crate::limits::{
+    COMMAND_TIMEOUT, CONNECT_TIMEOUT, FULL_RETRY, IMPORT_CONNECT_LIMIT, REPLY_WORD_MAX_BYTES,
+};
 use crate::stream::{Allowance, Bounded};
 
 use crate::{Endpoint, Network, Password, ValkeyError, names};
@@ -25,6 +28,8 @@ pub struct Login {
     password: Option<String>,
     /// Where it may be sent, if it is one of the charm's own.
     network: Option<Network>,
+    /// How to encrypt the connection to a server outside of the application.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
 impl Login {
@@ -35,6 +40,7 @@ impl Login {
             user,
             password: Some(password),
             network: None,
+            tls: None,
         }
     }
 
@@ -47,17 +53,23 @@ impl Login {
         }
     }
 
+    const fn is_foreign(&self) -> bool {
+        self.network.is_none()
+    }
+
     fn may_go_to(&self, endpoint: &Endpoint) -> bool {
         (self.network.as_ref()).is_none_or(|network| network.is_trusted(endpoint.host()))
     }
 
-    /// Returns the command, or nothing where nobody has to log in.
-    fn command(&self) -> Option<Vec<u8>> {
-        let mut auth = cmd("AUTH");
-        if let Some(user) = &self.user {
-            auth.arg(user);
+    /// Returns the first command. Without a password, it finds out whether the server talks to this client at all.
+    fn command(&self) -> Vec<u8> {
+        match &self.password {
+            Some(password) => cmd("AUTH")
+                .arg(&self.user)
+                .arg(password)
+                .get_packed_command(),
+            None => cmd("PING").get_packed_command(),
         }
-        Some(auth.arg(self.password.as_ref()?).get_packed_command())
     }
 }
 
@@ -177,17 +189,22 @@ pub(super) async fn connected<C, F: Future<Output = RedisResult<C>>>(
     if !login.may_go_to(endpoint) {
         return Err(unreachable(NOT_A_UNIT.to_owned()));
     }
+    let limit = if login.is_foreign() {
+        IMPORT_CONNECT_LIMIT
+    } else {
+        CONNECT_TIMEOUT
+    };
     let begun = Instant::now();
-    let hosts = timeout(CONNECT_TIMEOUT, names::resolve(endpoint.host()))
+    let hosts = timeout(limit, names::resolve(endpoint.host()))
         .await
         .map_err(|_| {
-            let within = CONNECT_TIMEOUT.as_millis();
+            let within = limit.as_millis();
             unreachable(format!("its name is not resolved within {within} ms"))
         })?
         .map_err(|reason| unreachable(format!("its name is not resolved: {reason}")))?;
     let mut last = unreachable("its name has no address".to_owned());
     for (tried, host) in hosts.iter().enumerate() {
-        let left = CONNECT_TIMEOUT.saturating_sub(begun.elapsed());
+        let left = limit.saturating_sub(begun.elapsed());
         let part = left / u32::try_from(hosts.len() - tried).unwrap_or(1);
         let mut full = None;
         let attempts = async {
@@ -207,7 +224,7 @@ pub(super) async fn connected<C, F: Future<Output = RedisResult<C>>>(
                 continue;
             }
             Err(_) => {
-                let within = CONNECT_TIMEOUT.as_millis();
+                let within = limit.as_millis();
                 last = full
                     .unwrap_or_else(|| unreachable(format!("no connection within {within} ms")));
                 continue;
@@ -230,24 +247,27 @@ async fn logged_in(endpoint: &Endpoint, host: &str, login: &Login) -> Result<Bou
         reason: error.to_string(),
     };
     let network = login.network.clone().unwrap_or_default();
-    let mut stream = match network.open(endpoint, host).await {
+    let opened = match &login.tls {
+        Some(tls) => network.open_foreign(endpoint, host, tls).await,
+        None => network.open(endpoint, host).await,
+    };
+    let mut stream = match opened {
         Ok(stream) => stream,
         // A server that has no room says so only without TLS; with TLS, it ends the handshake.
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof && !login.is_foreign() => {
             return Err(ValkeyError::Full {
                 endpoint: endpoint.clone(),
             });
         }
         Err(error) => return Err(broken(error)),
     };
-    let Some(command) = login.command() else {
-        return Ok(stream);
-    };
+
     // Who is refused at the door finds it closed here; what was said before can still be read.
-    let sent = stream.write_all(&command).await;
+    let sent = stream.write_all(&login.command()).await;
     let line = first_line(&mut stream).await.map_err(broken)?;
     match line.strip_prefix('-') {
-        None if line == "+OK" => Ok(stream),
+        None if line == "+OK" || line == "+PONG" => Ok(stream),
+        Some(refusal) if refusal.starts_with("NOPERM") => Ok(stream),
         Some(refusal) => Err(ValkeyError::of_refusal(endpoint, "AUTH", refusal)),
         None => Err(sent.err().map_or_else(
             || ValkeyError::Shape {

@@ -5,14 +5,23 @@
 //! databases in one transaction, which replicas and the append-only file also receive as one. If the import fails
 //! before that, the data set does not change. [`MARK`] distinguishes the databases of an import from those of
 //! applications.
+//!
+//! An import that follows the source's writes works in place instead; see [`Move`].
 
 pub mod access;
+mod compare;
 mod copy;
+pub(crate) mod expiry;
 mod facts;
+mod follow;
 mod in_place;
+mod loader;
+mod moves;
 mod restore;
+mod source;
 mod staging;
 mod target;
+mod translate;
 
 use redis::cmd;
 
@@ -22,9 +31,12 @@ use crate::rdb::RdbError;
 use crate::{Endpoint, ServerClient, ValkeyError};
 
 pub use copy::Import;
-pub use facts::{DataFacts, WRITES_SAMPLE, took_writes};
+pub use facts::{DataFacts, Standing, WRITES_SAMPLE, took_writes};
+pub use follow::{Progress, check_followable};
 pub use in_place::{InPlace, Stage};
+pub use moves::{Move, Phase, Position};
 pub use restore::{PrivateClient, Restore};
+pub use source::{Reached, SECRET_KEYS, Secret, Source};
 pub use target::memory_limit;
 
 /// Name of the one connection that may write to marked databases.
@@ -38,6 +50,9 @@ pub const CLOSED: &str = "__valkey-operator__:closed";
 
 /// Key in database 0 that exists for as long as a restore in place has only a part of the data.
 pub const PARTIAL: &str = "__valkey-operator__:partial";
+
+/// Key in database 0 with the [`Move`], for as long as there is one.
+pub const MOVE: &str = "__valkey-operator__:move";
 
 /// Key that marks a database with an unfinished copy.
 pub const MARK: &str = "__valkey-operator__:import";
@@ -59,7 +74,7 @@ pub enum ImportError {
     Busy,
     /// A restore in place has not ended.
     #[error(
-        "a restore in place is running or being undone: wait until the status no longer shows it"
+        "a restore in place is running or being undone, or an import follows its source: wait until the status no longer shows it"
     )]
     Unfinished,
     /// The copy would exceed its memory limit.
@@ -71,6 +86,15 @@ pub enum ImportError {
     /// The primary does not support the data format of the source server.
     #[error("the source server has a newer version, whose data format this version cannot read")]
     Newer,
+    /// The source has or does something that cannot be repeated here. Trying again does not help.
+    #[error("{0}")]
+    Unfit(String),
+    /// The source cannot be reached or followed; the text says what to do.
+    #[error("{0}")]
+    Access(String),
+    /// The connection on which the source sends its data failed.
+    #[error("the link to the source server failed")]
+    Link(#[from] std::io::Error),
     /// There are not enough unused databases.
     #[error(
         "the copy needs {needed} unused databases, but there are only {free}: raise option `databases` to {wanted}"
@@ -83,6 +107,27 @@ pub enum ImportError {
         /// Sufficient value for the option `databases`.
         wanted: u64,
     },
+}
+
+impl ImportError {
+    /// Returns whether the same would happen at another attempt.
+    #[must_use]
+    pub fn is_lasting(&self) -> bool {
+        match self {
+            Self::Unfit(_)
+            | Self::Newer
+            | Self::NoMemory
+            | Self::NoDatabase { .. }
+            | Self::Snapshot(RdbError::Unsupported(_)) => true,
+            // These describe the state of the server, and come before it runs any command of a transaction.
+            Self::Target(error) => error.refusal().is_some_and(|text| {
+                !["BUSY ", "EXECABORT", "MISCONF", "OOM", "UNBLOCKED"]
+                    .iter()
+                    .any(|code| text.starts_with(code))
+            }),
+            _ => false,
+        }
+    }
 }
 
 /// A connection to the source server or to the application's primary.

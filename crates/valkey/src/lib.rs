@@ -21,6 +21,7 @@ pub mod hello;
 pub mod import;
 pub mod lease;
 pub mod limits;
+mod link;
 pub mod membership;
 pub mod names;
 mod network;

@@ -439,3 +439,18 @@ pub const DECLARED_PATTERNS_MAX_BYTES: usize = 1000;
 
 /// Number of refusals that are read from a server or Sentinel.
 pub const REFUSALS_MAX: usize = 20;
+
+/// Longest line that a server sends to a replica outside of a value: an error, or a length.
+pub const REPLY_LINE_BYTES_MAX: usize = 1024;
+
+/// Time to connect and log in to the source of an import, which may be far away.
+pub const IMPORT_CONNECT_LIMIT: Duration = Duration::from_secs(5);
+
+/// Interval at which an import tells the server that it follows how far it has come.
+pub const FOLLOW_ACK_PERIOD: Duration = Duration::from_millis(200);
+
+/// Pause in which a trickle of followed writes gathers. Each transaction also writes the position.
+pub const FOLLOW_GATHER_PAUSE: Duration = Duration::from_millis(10);
+
+/// Number of keys in each database that are compared before an import is complete.
+pub const FOLLOW_SAMPLE_KEYS: usize = 200;

@@ -119,6 +119,18 @@ impl Network {
         Ok(Bounded::new(encrypted.map_err(refused)?))
     }
 
+    /// As [`Self::open`], for a server outside of the application that has TLS on this port.
+    pub(crate) async fn open_foreign(
+        &self,
+        endpoint: &Endpoint,
+        host: &str,
+        tls: &Arc<ClientConfig>,
+    ) -> io::Result<Bounded> {
+        let stream = self.connect(host, endpoint.port()).await?;
+        let encrypted = encryption::encrypted(stream, endpoint.host(), Arc::clone(tls)).await;
+        encrypted.map(Bounded::new)
+    }
+
     /// Connects without a login, to notice the end of the process. The caller has to set a time limit.
     ///
     /// # Errors

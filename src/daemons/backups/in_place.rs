@@ -5,19 +5,20 @@
 
 use std::fmt::Write as _;
 
-use anyhow::{Context as _, ensure};
-use tokio::time::{Instant, sleep};
+use anyhow::Context as _;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
+use crate::data::shut_out::{await_open, close, confirm, streaming_replicas, with_replicas};
 use crate::unit::backoff::Backoff;
 use crate::{
     data::backup_files::{Closure, File as _},
-    unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, RESTORE_CLOSE_LIMIT, RESTORE_UNDO_RETRY_MAX},
+    unit::limits::{BACKUP_PAUSE_MIN, RESTORE_UNDO_RETRY_MAX},
 };
 use backup::{Backup, Catalog, Store, parse_id};
 use valkey::{
     ServerClient,
-    import::{DataClient, InPlace, Stage, access},
+    import::{DataClient, InPlace, Stage},
     rdb::{Reader, Summary},
 };
 
@@ -38,8 +39,8 @@ pub(super) async fn replace(
 ) -> anyhow::Result<String> {
     let target = DataClient::of_server(primary);
     worker.progress("shutting clients out");
-    let servers = with_replicas(worker, primary).await?;
-    close(claim, &servers).await?;
+    let servers = with_replicas(primary, &worker.setup().credentials).await?;
+    close(async || claim.close().await, &servers).await?;
     let previous = match claim.stage().await? {
         // What an interrupted restore has left is worth nothing.
         Some(Stage::Partial(previous)) => {
@@ -58,9 +59,9 @@ pub(super) async fn replace(
     let loaded = target.content().await?;
     worker.job(|job| job.switched = true);
     worker.save().await?;
-    let replicas = restore::streaming_replicas(primary).await?;
+    let replicas = streaming_replicas(primary).await?;
     claim.complete().await?;
-    restore::confirm(&target, replicas).await?;
+    confirm(&target, replicas).await?;
     claim.open().await?;
     worker.progress("letting clients in");
     await_open(&servers).await;
@@ -83,54 +84,6 @@ pub(super) async fn replace(
         }
     }
     Ok(report)
-}
-
-/// Connects to the replicas that follow the primary. Any other one shuts its clients out once it has caught up.
-async fn with_replicas(
-    worker: &Worker,
-    primary: &ServerClient,
-) -> anyhow::Result<Vec<ServerClient>> {
-    let mut servers = vec![primary.clone()];
-    for replica in primary.info().await?.replicas {
-        if replica.is_streaming() {
-            servers.push(worker.server(replica.address.host()).await?);
-        }
-    }
-    Ok(servers)
-}
-
-/// Has the clients of these servers shut out.
-async fn close(claim: &InPlace<'_>, servers: &[ServerClient]) -> anyhow::Result<()> {
-    let begun = Instant::now();
-    loop {
-        let mut open = None;
-        for server in servers {
-            if !server.is_closed().await? {
-                open = Some(server);
-            }
-        }
-        if claim.close().await? && open.is_none() {
-            return Ok(());
-        }
-        ensure!(
-            begun.elapsed() < RESTORE_CLOSE_LIMIT,
-            "{} does not shut its clients out: see the log of its watcher",
-            open.unwrap_or(&servers[0]).endpoint()
-        );
-        sleep(BACKUP_POLL).await;
-    }
-}
-
-/// Waits until clients can use the data. A unit that is late does not make the restore a failure.
-async fn await_open(servers: &[ServerClient]) {
-    let begun = Instant::now();
-    for server in servers {
-        while begun.elapsed() < RESTORE_CLOSE_LIMIT
-            && (server.acl_list().await).is_ok_and(|users| access::is_restoring(&users))
-        {
-            sleep(BACKUP_POLL).await;
-        }
-    }
 }
 
 /// Backs up the present data, and reads that backup, which will be its only copy. Returns its id, or nothing without data.
@@ -186,7 +139,8 @@ async fn take_over(worker: &Worker) -> anyhow::Result<()> {
     let Ok((primary, _)) = worker.primary().await else {
         return Ok(());
     };
-    if primary.restore_stage().await?.is_none() {
+    // An import that follows its source goes on by itself.
+    if primary.restore_stage().await?.is_none() || primary.current_move().await?.is_some() {
         return Ok(());
     }
     let target = DataClient::of_server(&primary);
@@ -201,13 +155,16 @@ async fn take_over(worker: &Worker) -> anyhow::Result<()> {
 }
 
 async fn undo(worker: &Worker, primary: &ServerClient, claim: &InPlace<'_>) -> anyhow::Result<()> {
+    if claim.current_move().await?.is_some() {
+        return Ok(());
+    }
     if let Some(Stage::Partial(previous)) = claim.stage().await? {
         warn!(
             previous,
             "A restore in place was interrupted; going back to the previous data"
         );
         worker.state.borrow_mut().is_undoing = true;
-        close(claim, std::slice::from_ref(primary)).await?;
+        close(async || claim.close().await, std::slice::from_ref(primary)).await?;
         // No limit: the servers have had this data.
         if previous.is_empty() {
             claim.load("", &Summary::default(), None, u64::MAX).await?;

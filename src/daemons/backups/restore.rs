@@ -10,10 +10,11 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
+use crate::data::shut_out::{confirm, streaming_replicas};
 use crate::data::throwaway::with_server;
-use crate::unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, LOG_DOWNLOADS, RESTORE_CONFIRM_LIMIT};
+use crate::unit::limits::{BACKUP_PAUSE_MIN, BACKUP_POLL, LOG_DOWNLOADS};
 use backup::{Backup, Catalog, Checksum, Facts, Log, Moment, Occasion, Store, limits::PART_BYTES};
 use planner::{bytes, numbers::copies::Way};
 use valkey::{
@@ -28,7 +29,7 @@ use workload::{DataFile, Layout, Scratch, limits::FREE_SPACE_MARGIN_BYTES, machi
 use super::{create, drill::free_memory, fit, in_place, service::Worker};
 
 /// Why a snapshot with only a part of the data is refused.
-pub(super) const PARTIAL: &str = "it is from the middle of a restore in place, and has only a part of the data: choose another time";
+pub(super) const PARTIAL: &str = "it is from the middle of a restore in place or of an import, and has only a part of the data: choose another time";
 
 /// What an operator can do if two data sets do not fit.
 const IN_PLACE: &str = "or add in-place=true, which shuts clients out during the restore";
@@ -310,6 +311,10 @@ async fn replace(
     let (primary, _) = worker.primary().await?;
     let target = DataClient::of_server(&primary);
     target.check_format(content).await?;
+    ensure!(
+        primary.current_move().await?.is_none(),
+        "an import follows its source: run complete-import or cancel-import first"
+    );
     let claim = InPlace::claim(&target, in_place).await?;
     let room = fit::assess(worker, &target, content, facts).await?;
     match room.way {
@@ -369,23 +374,6 @@ pub(super) async fn preserve(
     }
     let id = Box::pin(create::run(worker, Occasion::BeforeRestore)).await;
     id.map(Some).context("cannot preserve the present data")
-}
-
-pub(super) async fn streaming_replicas(primary: &ServerClient) -> anyhow::Result<usize> {
-    let replicas = primary.info().await?.replicas;
-    Ok(replicas.iter().filter(|it| it.is_streaming()).count())
-}
-
-/// Waits until so many replicas have the restored data.
-pub(super) async fn confirm(target: &DataClient, replicas: usize) -> anyhow::Result<()> {
-    let begun = Instant::now();
-    while !target.wait(replicas).await? {
-        ensure!(
-            begun.elapsed() < RESTORE_CONFIRM_LIMIT,
-            "not all replicas have confirmed it"
-        );
-    }
-    Ok(())
 }
 
 /// Returns the end of the report.

@@ -1,6 +1,10 @@
 //! The process: follows its files, runs one job at a time, and ships the log meanwhile.
 
-use std::{cell::RefCell, path::Path, rc::Rc};
+use std::{
+    cell::{OnceCell, RefCell},
+    path::Path,
+    rc::Rc,
+};
 
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
@@ -26,7 +30,7 @@ use valkey::Network;
 use valkey::{Credentials, Role, ServerClient, ServerInfo};
 use workload::{Layout, Service, Workload, machine::now};
 
-use super::{chores, create, drill, in_place, restore, shipping};
+use super::{chores, create, drill, import, in_place, restore, shipping};
 
 /// What all parts of the service share. They run on one thread.
 pub(super) struct Worker {
@@ -68,26 +72,42 @@ async fn serve(path: &Path) -> anyhow::Result<()> {
         Layout::new(&file.storage, &file.run),
         &file.unit,
     );
-    let worker = Worker {
-        state: RefCell::new(State::read(&workload).await.unwrap_or_default()),
-        catalog: RefCell::default(),
-        setup: RefCell::new(Setup::read(&workload, path, None).await?),
-        saved: tokio::sync::Mutex::default(),
-        workload,
-    };
-    // Never continued: hours later, a restore would replace data that people rely on again.
-    worker.job(|job| job.finish(Err("it was interrupted".to_owned()), now()));
     let waker = Waker::new(&file)?;
+    let worker = OnceCell::new();
+    let backups = async {
+        // An import needs no store.
+        while Settings::read(&workload).await.is_none() {
+            sleep(BACKUP_POLL).await;
+        }
+        let setup = Setup::read(&workload, path, None).await?;
+        let state = State::read(&workload).await.unwrap_or_default();
+        let worker = worker.get_or_init(|| Worker {
+            state: RefCell::new(state),
+            catalog: RefCell::default(),
+            setup: RefCell::new(setup),
+            saved: tokio::sync::Mutex::default(),
+            workload: workload.clone(),
+        });
+        // Never continued: hours later, a restore would replace data that people rely on again.
+        worker.job(|job| job.finish(Err("it was interrupted".to_owned()), now()));
+        tokio::select! {
+            () = worker.follow_files(path, &waker) => {}
+            () = Box::pin(worker.work()) => {}
+            () = Box::pin(shipping::run(worker)) => {}
+            () = Box::pin(in_place::recover(worker)) => {}
+        }
+        anyhow::Ok(())
+    };
     tokio::select! {
         _ = terminated.recv() => {}
         () = supervise::orphaned() => warn!("The parent process is gone"),
         () = waker.serve() => {}
-        () = worker.follow_files(path, &waker) => {}
-        () = Box::pin(worker.work()) => {}
-        () = Box::pin(shipping::run(&worker)) => {}
-        () = Box::pin(in_place::recover(&worker)) => {}
+        () = Box::pin(import::run(&workload, path, &waker)) => {}
+        ended = Box::pin(backups) => ended?,
     }
-    worker.tidy().await;
+    if let Some(worker) = worker.get() {
+        worker.tidy().await;
+    }
     Ok(())
 }
 

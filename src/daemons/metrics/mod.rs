@@ -7,6 +7,7 @@
 
 mod backups;
 mod facts;
+pub(crate) mod import;
 mod page;
 mod sentinel;
 mod server;

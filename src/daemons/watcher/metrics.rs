@@ -14,7 +14,10 @@ use tracing::debug;
 
 use crate::{
     daemons::metrics::{self, Facts, Sample},
-    data::backup_files::{File as _, State},
+    data::{
+        backup_files::{File as _, State},
+        import_files::ImportState,
+    },
     observe,
     unit::{
         connections::{sentinel_client, server_client},
@@ -80,7 +83,7 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
     let mut facts = Facts::default();
     loop {
         page.wanted.notified().await;
-        let (server, sentinel, recorded, free, backups) = tokio::join!(
+        let (server, sentinel, recorded, free, backups, import) = tokio::join!(
             ask(
                 &mut to_server,
                 address,
@@ -96,6 +99,7 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
             timeout(METRICS_WAIT, Facts::read(workload)),
             timeout(METRICS_WAIT, workload.free_space_bytes()),
             timeout(METRICS_WAIT, State::read(workload)),
+            timeout(METRICS_WAIT, ImportState::read(workload)),
         );
         facts = recorded.ok().flatten().unwrap_or(facts);
         let sample = Sample {
@@ -105,8 +109,9 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
             backups: backups.ok().flatten(),
             now: machine::now(),
         };
-        page.text
-            .send_replace(metrics::render(&sample, &facts).into());
+        let mut text = metrics::render(&sample, &facts);
+        text.extend(import.ok().flatten().as_ref().map(metrics::import::render));
+        page.text.send_replace(text.into());
         sleep(METRICS_PAUSE).await;
     }
 }

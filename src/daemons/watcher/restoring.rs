@@ -1,15 +1,13 @@
-//! Shuts the clients of the local server out while a restore in place changes its data, and lifts `maxmemory` so that
+//! Shuts the clients of the local server out while a restore in place or an import changes its data, and lifts `maxmemory` so that
 //! nothing is evicted.
 //!
 //! Both changes are only in the server's memory. The [`Closure`] is written before them and removed after them.
 
-use tokio::time::sleep;
 use tracing::{debug, info};
 
 use crate::{
     daemons::wake::Waker,
-    data::backup_files::{Closure, File as _, Settings},
-    unit::limits::WATCH_PERIOD,
+    data::backup_files::{Closure, File as _},
 };
 use valkey::{
     ServerClient,
@@ -20,19 +18,15 @@ use workload::{Backend as _, Workload};
 
 use super::local_server::{Answer, News};
 
-/// Follows the local server for as long as this future is polled. Without a store for backups, it asks nothing.
+/// Follows the local server for as long as this future is polled.
 pub(super) async fn guard(workload: &Workload, mut news: News, waker: &Waker) {
     // The closure may have been lost together with the charm's container.
     let mut may_be_closed = true;
     loop {
-        let closure = Closure::read(workload).await;
-        if closure.is_none() && Settings::read(workload).await.is_none() {
-            sleep(WATCH_PERIOD).await;
-            continue;
-        }
         let Some(answer) = news.next_answer().await else {
             continue;
         };
+        let closure = Closure::read(workload).await;
         // A server that is loading does not tell. Until it does, it has what it had before its restart.
         let is_wanted = match answer.client.restore_stage().await {
             Ok(stage) => stage.is_some(),
@@ -50,8 +44,8 @@ pub(super) async fn guard(workload: &Workload, mut news: News, waker: &Waker) {
         may_be_closed = is_wanted || result.is_err();
         match result {
             Ok(()) if is_wanted == was_closed => {}
-            Ok(()) if is_wanted => waker.wake("a restore in place has shut clients out"),
-            Ok(()) => waker.wake("a restore in place has ended"),
+            Ok(()) if is_wanted => waker.wake("clients are shut out"),
+            Ok(()) => waker.wake("clients have access again"),
             Err(error) => debug!(
                 error = format!("{error:#}"),
                 "Cannot follow a restore in place"

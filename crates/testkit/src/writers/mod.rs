@@ -82,6 +82,11 @@ impl Writers {
         writers
     }
 
+    /// Starts writers on a server outside of the application, which has the user `charmed-operator` with its password.
+    pub fn on_server(model: &Model, server: SocketAddr) -> Self {
+        Self::start(model, &[Kind::Knows(server); 2])
+    }
+
     /// Returns a set without writers; see [`Writers::add`].
     pub fn none(model: &Model) -> Self {
         let passwords = model.passwords();
@@ -266,7 +271,8 @@ impl Writers {
             .expect_lost_at_most(most);
     }
 
-    fn finish(&mut self) {
+    /// Stops the writers. What they were told can be verified later.
+    pub fn finish(&mut self) {
         self.clients.iter().for_each(|client| client.stop());
         for thread in self.threads.drain(..) {
             let ended = thread.join();

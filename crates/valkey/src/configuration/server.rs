@@ -546,7 +546,7 @@ mod tests {
             access_without_password: true,
             peer_tls: true,
         };
-        let applied = [other.run_time(), other.start_only().into()].concat();
+        let applied = [other.run_time(), other.start_only()].concat();
         let before = settings().render().unwrap();
         for changed in other.render().unwrap().lines() {
             let (name, _) = changed.split_once(' ').unwrap();

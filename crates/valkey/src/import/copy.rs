@@ -1,22 +1,24 @@
-//! Copies the keys of another server with `SCAN` and `DUMP`.
+//! Copies the keys of another server with `SCAN` and `DUMP`, or those of a snapshot.
 
 use redis::{Value, cmd, pipe};
 use tokio::time::Instant;
 
 use crate::connection::{list_of, number_of, text_of};
 use crate::limits::{
-    CHARM_KEYS, IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX,
+    IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX,
     IMPORT_REPORT_PERIOD,
 };
-use crate::rdb::plain_bytes_of;
+use crate::rdb::{RdbError, Reader, Summary, functions_of};
 
 use super::staging::Staging;
 use super::target::memory_limit;
-use super::{DataClient, DataFacts, ImportError};
+use super::{
+    DataClient, DataFacts, ImportError, expiry, loader::Loader, restore, translate::is_internal,
+};
 
-/// An import in progress.
-pub struct Import<'a> {
-    source: &'a DataClient,
+/// An import in progress, from a server or from a snapshot with a [`Summary`].
+pub struct Import<'a, Source = DataClient> {
+    source: &'a Source,
     /// The databases of the source server that have data.
     databases: Vec<u64>,
     staging: Staging<'a>,
@@ -61,19 +63,13 @@ impl<'a> Import<'a> {
         })
     }
 
-    /// Returns the connection to the application's primary.
-    #[must_use]
-    pub const fn target(&self) -> &DataClient {
-        self.staging.target
-    }
-
     /// Copies all keys and returns how many the copy has. Regularly calls `report` with the number of keys so far.
     ///
     /// # Errors
     ///
     /// Any [`ImportError`]. The application's data set has not changed then.
     pub async fn copy(&self, mut report: impl AsyncFnMut(u64)) -> Result<u64, ImportError> {
-        let mut copied = 0;
+        let (mut loader, mut copied) = (Loader::new(&self.staging, true).await?, 0);
         let mut last_report = Instant::now();
         for from in &self.databases {
             self.source
@@ -100,10 +96,10 @@ impl<'a> Import<'a> {
                     return Err(ImportError::Source(misfit));
                 };
                 // If the source is another application of this charm, it has internal keys of its own.
-                let own = |key: &&[u8]| key.starts_with(CHARM_KEYS.as_bytes());
+
                 let keys = list_of(keys).iter().filter_map(bytes_of);
-                let keys: Vec<&[u8]> = keys.filter(|key| !own(key)).collect();
-                let (some, bytes) = self.copy_keys(*from, &keys).await?;
+                let keys: Vec<&[u8]> = keys.filter(|key| !is_internal(key)).collect();
+                let (some, bytes) = self.copy_keys(&mut loader, *from, &keys).await?;
                 copied += some;
                 count = next_count(some, bytes);
                 if last_report.elapsed() >= IMPORT_REPORT_PERIOD {
@@ -116,12 +112,18 @@ impl<'a> Import<'a> {
                 }
             }
         }
+        loader.flush().await?;
         self.staging.check(0).await?;
         self.staging.keys().await
     }
 
     /// Copies some keys. Returns their number and size in bytes.
-    async fn copy_keys(&self, database: u64, keys: &[&[u8]]) -> Result<(u64, u64), ImportError> {
+    async fn copy_keys(
+        &self,
+        loader: &mut Loader<'_>,
+        database: u64,
+        keys: &[&[u8]],
+    ) -> Result<(u64, u64), ImportError> {
         let mut read = pipe();
         for key in keys {
             read.cmd("PTTL").arg(*key).cmd("DUMP").arg(*key);
@@ -134,46 +136,23 @@ impl<'a> Import<'a> {
             .connection
             .ask_all("DUMP", &read, IMPORT_CALL_LIMIT);
         let values = values.await.map_err(ImportError::Source)?;
-        let staging = &self.staging;
-        let (mut batch, mut some, mut bytes) = (staging.batch(), 0, 0);
-        for (key, pair) in keys.iter().zip(values.chunks_exact(2)) {
-            // The key has expired or was deleted in the meantime.
-            let Some(dump) = bytes_of(&pair[1]) else {
-                continue;
-            };
-            let ttl = match number_of(&pair[0]) {
-                Some(left) if left >= 0 => left.max(1),
-                _ => 0,
-            };
-            if staging.is_full(&batch) {
-                staging
-                    .send(std::mem::replace(&mut batch, staging.batch()))
-                    .await?;
+        let (now_ms, mut some, mut bytes) = (expiry::now_ms(), 0, 0);
+        let mut values = values.into_iter();
+        for key in keys {
+            // Otherwise the key has expired or was deleted in the meantime.
+            if let (Some(left), Some(Value::BulkString(dump))) = (values.next(), values.next()) {
+                (some, bytes) = (some + 1, bytes + dump.len() as u64);
+                let expiry = number_of(&left)
+                    .filter(|it| *it >= 0)
+                    .map(|it| now_ms.saturating_add(it));
+                let mut value =
+                    Reader::of_dump(database, key, expiry, &dump.into()).map_err(unfit)?;
+                while let Some(piece) = value.next_of_dump().await.map_err(unfit)? {
+                    loader.put(&piece).await?;
+                }
             }
-            let plain_bytes = plain_bytes_of(dump).await.saturating_add(key.len() as u64);
-            staging
-                .add(&mut batch, database, key.len() + dump.len(), plain_bytes)
-                .cmd("RESTORE")
-                .arg(*key)
-                .arg(ttl)
-                .arg(dump)
-                .arg("REPLACE");
-            some += 1;
-            bytes += u64::try_from(dump.len()).unwrap_or(0);
         }
-        staging.send(batch).await?;
         Ok((some, bytes))
-    }
-
-    /// Swaps the copy and the application's data set atomically.
-    ///
-    /// The replaced data is then in the databases that held the copy, where it stays until [`Self::forget_replaced`].
-    ///
-    /// # Errors
-    ///
-    /// Any [`ImportError`]. The data set is then either completely the old or completely the new one.
-    pub async fn switch(&self) -> Result<(), ImportError> {
-        self.staging.swap(|_, _| {}).await
     }
 
     /// Copies the functions of the source server, which do not belong to a database.
@@ -194,14 +173,69 @@ impl<'a> Import<'a> {
             }
             other => other.map_err(ImportError::Source)?,
         };
-        let mut restore = pipe();
-        let functions = bytes_of(&dump).unwrap_or_default();
-        restore
-            .cmd("FUNCTION")
-            .arg("RESTORE")
-            .arg(functions)
-            .arg("REPLACE");
-        self.target().write(&restore).await.map(drop)
+        self.add_functions(&functions_of(bytes_of(&dump).unwrap_or_default()))
+            .await
+    }
+}
+
+impl<'a> Import<'a, Summary> {
+    /// As [`Import::begin_within`], for a snapshot that has been checked.
+    ///
+    /// # Errors
+    ///
+    /// As [`Import::begin_within`].
+    pub async fn of_snapshot(
+        content: &'a Summary,
+        target: &'a DataClient,
+        databases: u64,
+        memory_limit_bytes: u64,
+    ) -> Result<Self, ImportError> {
+        let mut staging =
+            Staging::beside(target, &content.keys, databases, memory_limit_bytes).await?;
+        staging.begin().await?;
+        Ok(Self {
+            source: content,
+            databases: Vec::new(),
+            staging,
+        })
+    }
+
+    /// Copies all keys and returns how many the copy has.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ImportError`]. The application's data set has not changed then.
+    pub async fn copy_snapshot(&self, snapshot: Reader<'_>) -> Result<u64, ImportError> {
+        restore::copy(&self.staging, self.source, snapshot).await?;
+        self.staging.keys().await
+    }
+
+    /// Copies the functions of the snapshot.
+    ///
+    /// # Errors
+    ///
+    /// [`ImportError::Target`].
+    pub async fn copy_snapshot_functions(&self) -> Result<(), ImportError> {
+        self.add_functions(&self.source.functions()).await
+    }
+}
+
+impl<Source> Import<'_, Source> {
+    /// Returns the connection to the application's primary.
+    #[must_use]
+    pub const fn target(&self) -> &DataClient {
+        self.staging.target
+    }
+
+    /// Swaps the copy and the application's data set atomically.
+    ///
+    /// The replaced data is then in the databases that held the copy, where it stays until [`Self::forget_replaced`].
+    ///
+    /// # Errors
+    ///
+    /// Any [`ImportError`]. The data set is then either completely the old or completely the new one.
+    pub async fn switch(&self) -> Result<(), ImportError> {
+        self.staging.swap(|_, _| {}).await
     }
 
     /// Returns pairs of a database number and the database that now holds its replaced data.
@@ -242,6 +276,16 @@ impl<'a> Import<'a> {
         }
         Ok(())
     }
+
+    async fn add_functions(&self, dump: &[u8]) -> Result<(), ImportError> {
+        let mut restore = pipe();
+        restore
+            .cmd("FUNCTION")
+            .arg("RESTORE")
+            .arg(dump)
+            .arg("REPLACE");
+        self.target().write(&restore).await.map(drop)
+    }
 }
 
 /// Returns the `COUNT` of the next `SCAN`, given the number and size of the last keys.
@@ -250,7 +294,17 @@ fn next_count(keys: u64, bytes: u64) -> u64 {
     (IMPORT_BATCH_BYTES / each).clamp(1, IMPORT_KEYS_MAX)
 }
 
-fn bytes_of(value: &Value) -> Option<&[u8]> {
+/// Words the error of a single value, which is no snapshot.
+pub(super) fn unfit(error: RdbError) -> ImportError {
+    match error {
+        RdbError::Unsupported(what) => {
+            ImportError::Unfit(format!("the source has {what}: delete such keys"))
+        }
+        other => other.into(),
+    }
+}
+
+pub(super) fn bytes_of(value: &Value) -> Option<&[u8]> {
     match value {
         Value::BulkString(bytes) => Some(bytes),
         _ => None,

@@ -6,10 +6,11 @@ use std::time::Duration;
 use redis::{Value, cmd};
 
 use crate::ValkeyError;
-use crate::connection::{list_of, text_of};
+use crate::connection::{list_of, text_of, word_of};
+use crate::fields::Fields;
 use crate::limits::{IMPORT_ANSWER_BYTES_MAX, IMPORT_CALL_LIMIT, LEASE_KEY};
 
-use super::{CLOSED, DataClient, MARK, PARTIAL};
+use super::{CLOSED, DataClient, MARK, MOVE, PARTIAL};
 
 /// Facts about the data set of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -45,6 +46,17 @@ pub struct DataFacts {
     pub writes: (u64, u64),
     /// Number of calls of write commands, if available. Some of them may have changed nothing.
     pub write_calls: Option<u64>,
+}
+
+/// Where a server stands in its history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Standing {
+    /// Replication id; empty if the server does not tell.
+    pub history: String,
+    /// Replication offset, in bytes.
+    pub offset: u64,
+    /// Whether it is a primary.
+    pub is_primary: bool,
 }
 
 impl DataFacts {
@@ -98,15 +110,14 @@ impl DataClient {
         let mut facts = facts_in(&self.info().await?);
         for database in facts.keys.clone().into_keys() {
             self.select(database).await?;
-            let mut own = self.count("EXISTS", cmd("EXISTS").arg(LEASE_KEY)).await?;
+            let mut own = self.has(LEASE_KEY).await?;
             if database == 0 {
-                let closed = self.count("EXISTS", cmd("EXISTS").arg(CLOSED)).await?;
-                let partial = self.count("EXISTS", cmd("EXISTS").arg(PARTIAL)).await?;
-                own += closed + partial;
+                let (closed, partial) = (self.has(CLOSED).await?, self.has(PARTIAL).await?);
+                own += closed + partial + self.has(MOVE).await?;
                 facts.is_restoring = closed + partial > 0;
                 facts.incomplete |= partial > 0;
             }
-            if database > 0 && self.count("EXISTS", cmd("EXISTS").arg(MARK)).await? > 0 {
+            if database > 0 && self.has(MARK).await? > 0 {
                 facts.left_behind.insert(database);
                 facts.keys.remove(&database);
             } else if let Some(keys) = facts.keys.get_mut(&database) {
@@ -117,11 +128,40 @@ impl DataClient {
         Ok(facts)
     }
 
+    /// Counts a key of the charm. The client of another application may not ask for it, and does not copy it either.
+    async fn has(&self, key: &str) -> Result<u64, ValkeyError> {
+        match self.count("EXISTS", cmd("EXISTS").arg(key)).await {
+            Err(ValkeyError::NoPermission { .. }) => Ok(0),
+            other => other,
+        }
+    }
+
+    /// Reads where the server stands in its history.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn standing(&self) -> Result<Standing, ValkeyError> {
+        let text = self
+            .connection
+            .ask_text("INFO", cmd("INFO").arg("replication"))
+            .await?;
+        let fields = Fields::of_lines(&text);
+        Ok(Standing {
+            history: fields.get("master_replid").map(word_of).unwrap_or_default(),
+            offset: fields
+                .get("master_repl_offset")
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(0),
+            is_primary: fields.get("role") == Some("master"),
+        })
+    }
+
     /// Counts the calls of write commands. Returns `None` if the user lacks the permission.
     async fn write_calls(&self) -> Result<Option<u64>, ValkeyError> {
         self.connection.expect_long_answer(IMPORT_ANSWER_BYTES_MAX);
         let commands = match self.connection.ask("COMMAND", &cmd("COMMAND")).await {
-            Err(error) if error.refusal().is_some() => return Ok(None),
+            Err(ValkeyError::Refused { .. } | ValkeyError::NoPermission { .. }) => return Ok(None),
             other => other?,
         };
         let mut writing = BTreeSet::new();

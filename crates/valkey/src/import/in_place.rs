@@ -15,7 +15,9 @@ use super::{
     target::field_in,
 };
 use crate::connection::{Connection, list_of, number_of, text_of, word_of};
-use crate::limits::{CLAIM_PING_PERIOD, CLAIM_SILENCE_MAX, IMPORT_CALL_LIMIT, LEASE_KEY};
+use crate::limits::{
+    CLAIM_PING_PERIOD, CLAIM_SILENCE_MAX, COMMAND_TIMEOUT, IMPORT_CALL_LIMIT, LEASE_KEY,
+};
 use crate::rdb::{Reader, Summary};
 use crate::{ServerClient, ValkeyError};
 
@@ -67,12 +69,24 @@ impl ServerClient {
     ///
     /// Any [`ValkeyError`].
     pub async fn restore_stage(&self) -> Result<Option<Stage>, ValkeyError> {
+        // Unlike a read, this does not count among the misses of a cache.
+        let mut usage = pipe();
+        for key in [CLOSED, PARTIAL] {
+            usage.cmd("MEMORY").arg("USAGE").arg(key);
+        }
+        let sizes = self
+            .connection()
+            .ask_all("MEMORY USAGE", &usage, COMMAND_TIMEOUT)
+            .await?;
+        if sizes.iter().all(|it| number_of(it).is_none()) {
+            return Ok(None);
+        }
         stage(self.connection()).await
     }
 }
 
 /// The exclusive right to replace the data in place. It ends with its connection.
-pub struct InPlace<'a>(&'a DataClient);
+pub struct InPlace<'a>(pub(super) &'a DataClient);
 
 #[allow(
     clippy::missing_errors_doc,

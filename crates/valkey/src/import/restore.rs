@@ -2,35 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use redis::{Pipeline, cmd, pipe};
+use redis::{cmd, pipe};
 use tokio::net::UnixStream;
 
-use super::{DataClient, ImportError, staging::Staging};
+use super::{
+    DataClient, ImportError,
+    loader::{Loader, PIECE},
+    staging::Staging,
+};
 use crate::connection::{Connection, number_of};
 use crate::limits::{IMPORT_KEYS_MAX, RESTORE_BATCH_BYTES, SNAPSHOT_START_LIMIT};
 use crate::rdb::{Piece, Reader, Summary};
 use crate::{Endpoint, ServerInfo, ValkeyError};
-
-/// Holds a piece of a large value within one transaction.
-const PIECE: &str = "__valkey-operator__:piece";
-
-/// Moves the elements of the second key to the first.
-const APPEND: &str = "#!lua
-local kind = redis.call('TYPE', KEYS[2]).ok
-local add, all = nil, {}
-if kind == 'list' then add, all = 'RPUSH', redis.call('LRANGE', KEYS[2], 0, -1) end
-if kind == 'set' then add, all = 'SADD', redis.call('SMEMBERS', KEYS[2]) end
-if kind == 'hash' then add, all = 'HSET', redis.call('HGETALL', KEYS[2]) end
-if kind == 'zset' then
-  add, all = 'ZADD', redis.call('ZRANGE', KEYS[2], 0, -1, 'WITHSCORES')
-  for i = 1, #all, 2 do all[i], all[i + 1] = all[i + 1], all[i] end
-end
-for i = 1, #all, 500 do redis.call(add, KEYS[1], unpack(all, i, math.min(i + 499, #all))) end
-for i = 1, ARGV[1] == '1' and #all or 0, 2 do
-  local at = redis.call('HPEXPIRETIME', KEYS[2], 'FIELDS', 1, all[i])[1]
-  if at > 0 then redis.call('HPEXPIREAT', KEYS[1], string.format('%.0f', at), 'FIELDS', 1, all[i]) end
-end
-return redis.call('UNLINK', KEYS[2])";
 
 /// Reads as many pieces as a server handles in a few milliseconds. Returns whether the snapshot has more.
 async fn batch(
@@ -52,61 +35,19 @@ async fn batch(
     Ok(true)
 }
 
-fn add(commands: &mut Pipeline, piece: &Piece) {
-    // A key that expired between its pieces would come back in part. 0 stands for no expiry.
-    let expiry = piece
-        .expiry_ms
-        .filter(|_| piece.remaining == 0)
-        .map(|it| it.max(1));
-    if !piece.continues {
-        commands
-            .cmd("RESTORE")
-            .arg(&piece.key)
-            .arg(expiry.unwrap_or(0))
-            .arg(&piece.payload)
-            .arg("ABSTTL");
-        return;
-    }
-    commands
-        .cmd("RESTORE")
-        .arg(PIECE)
-        .arg(0)
-        .arg(&piece.payload);
-    commands
-        .cmd("EVAL")
-        .arg(APPEND)
-        .arg(2)
-        .arg(&piece.key)
-        .arg(PIECE)
-        .arg(piece.has_field_expiry());
-    if let Some(expiry) = expiry {
-        commands.cmd("PEXPIREAT").arg(&piece.key).arg(expiry);
-    }
-}
-
 /// Writes all values of a snapshot, which must have the `content` that was checked before.
 pub(super) async fn copy(
     staging: &Staging<'_>,
     content: &Summary,
     mut snapshot: Reader<'_>,
 ) -> Result<(), ImportError> {
-    let mut batch = staging.batch();
+    let mut loader = Loader::new(staging, false).await?;
     while let Some(piece) = snapshot.next().await? {
-        if !content.keys.contains_key(&piece.database) {
-            continue;
-        }
-        let bytes = piece.key.len() + piece.payload.len();
-        add(
-            staging.add(&mut batch, piece.database, bytes, piece.plain_bytes),
-            &piece,
-        );
-        if staging.is_full(&batch) || piece.remaining > 0 {
-            staging
-                .send(std::mem::replace(&mut batch, staging.batch()))
-                .await?;
+        if content.keys.contains_key(&piece.database) {
+            loader.put(&piece).await?;
         }
     }
-    staging.send(batch).await?;
+    loader.flush().await?;
     if snapshot.summary != *content {
         return Err(ImportError::Disturbed("the snapshot was replaced"));
     }
@@ -233,7 +174,7 @@ impl PrivateClient {
                     .arg(PIECE);
                 // A hash ends with its last field, which may have expired.
                 databases
-                    .push((!piece.continues).then_some((piece.database, piece.has_field_expiry())));
+                    .push((!piece.continues).then_some((piece.database, piece.has_field_expiry)));
             })
             .await?;
             let replies = self.0.write(&commands).await?;

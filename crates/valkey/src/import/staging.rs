@@ -151,11 +151,7 @@ impl<'a> Staging<'a> {
         {
             return Err(FLUSHED);
         }
-        let replicas = info
-            .replicas
-            .iter()
-            .filter(|it| it.is_streaming() && it.lag_s <= RESTORE_REPLICA_WAIT.as_secs());
-        self.target.wait(replicas.count()).await.map(drop)
+        self.target.await_replicas(&info).await
     }
 
     async fn check_places(&self) -> Result<DataFacts, ImportError> {
@@ -242,6 +238,24 @@ impl DataClient {
         let constants =
             ["master_replid", "evicted_keys"].map(|it| fields.get(it).map(str::to_owned));
         Ok((info, facts_in(&text), constants))
+    }
+
+    /// Waits briefly for the replicas that keep up.
+    async fn await_replicas(&self, info: &ServerInfo) -> Result<(), ImportError> {
+        let replicas = info
+            .replicas
+            .iter()
+            .filter(|it| it.is_streaming() && it.lag_s <= RESTORE_REPLICA_WAIT.as_secs());
+        self.wait(replicas.count()).await.map(drop)
+    }
+
+    /// Checks the memory and waits for the replicas, between writes that are no part of a copy.
+    pub(super) async fn keep_pace(&self, memory_limit_bytes: u64) -> Result<(), ImportError> {
+        let (info, facts, _) = self.state().await?;
+        if facts.counted_bytes() > memory_limit_bytes {
+            return Err(ImportError::NoMemory);
+        }
+        self.await_replicas(&info).await
     }
 
     /// Returns [`DataFacts::overhead_bytes`].

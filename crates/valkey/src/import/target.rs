@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::limits::{CLIENT_LIST_BYTES_MAX, IMPORT_CALL_LIMIT, IMPORT_PATIENCE, IMPORT_RETRY};
 use crate::rdb::Summary;
-use crate::{InternalUser, ValkeyError, Version};
+use crate::{InternalUser, ValkeyError};
 
-use super::{DataClient, DataFacts, ImportError, MARK, UNDOER, WRITER};
+use super::{DataClient, DataFacts, ImportError, MARK, UNDOER, WRITER, loader::expires_fields};
 
 impl DataClient {
     /// Writes to the primary. Retries while the primary refuses writes, so a write outside of a transaction may run
@@ -116,7 +116,7 @@ impl DataClient {
     ///
     /// [`ImportError::Newer`] if not, [`ImportError::Target`] if a command fails.
     pub async fn check_format(&self, content: &Summary) -> Result<(), ImportError> {
-        if content.has_field_expiry && self.state().await?.0.version < Some(Version::new(9, 0, 0)) {
+        if content.has_field_expiry && !expires_fields(self.state().await?.0.version) {
             return Err(ImportError::Newer);
         }
         Ok(())

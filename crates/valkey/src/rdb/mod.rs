@@ -3,7 +3,12 @@
 //! Values are not decoded: the reader only finds where each one ends. Large lists, sets, sorted sets and hashes come in
 //! pieces, so that neither the charm's memory nor the time for which a server blocks grows with them.
 //!
-//! The format is that of Redis 2.6 to 7.2 and Valkey up to 9 (`rdb.h`). Values of modules are passed on as they are.
+//! The format is that of Redis 2.6 to 8 and Valkey up to 9 (`rdb.h`). What only Redis can encode is rebuilt in Valkey's
+//! encoding. Values of modules are passed on as they are.
+
+mod input;
+mod listpack;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,35 +16,25 @@ use std::io;
 use bytes::{Buf as _, Bytes};
 use crc_fast::{CrcAlgorithm::Crc64Redis, Digest};
 use futures::stream::{self, LocalBoxStream};
-use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use futures::{Stream, StreamExt as _};
 
-use crate::import::{MARK, PARTIAL};
-use crate::limits::{
-    CHARM_KEYS, RDB_DATABASES_MAX, RDB_KEY_BYTES_MAX, RDB_PIECE_ELEMENTS, RDB_VALUE_BYTES_MAX,
-    RESTORE_BATCH_BYTES,
-};
+use crate::import::{MARK, PARTIAL, expiry::held};
+use crate::limits::{CHARM_KEYS, RDB_DATABASES_MAX};
 
 /// The first format that ends with a checksum.
 const FORMAT_CHECKSUM: u16 = 5;
 /// Length of the random bytes with which a server ends a snapshot that it sends. `valkey-cli --rdb -` passes them on.
 const END_MARK_BYTES: usize = 40;
+/// Size of the format and the checksum at the end of a reply to `DUMP`.
+const SEAL_BYTES: usize = 10;
 /// The newest format that every supported server reads.
 const FORMAT_COMMON: u16 = 11;
-/// The format of Valkey 9, which adds [`HASH_WITH_EXPIRY`].
+/// The format of Valkey 9, which adds hashes whose fields expire.
 const FORMAT_9: u16 = 80;
 
-const STRING: u8 = 0;
-const LIST: u8 = 1;
-const SORTED_SET_TEXT: u8 = 3;
-const HASH: u8 = 4;
-const SORTED_SET: u8 = 5;
-const MODULE: u8 = 7;
-const QUICKLIST: u8 = 14;
-const STREAM: u8 = 15;
-const QUICKLIST_2: u8 = 18;
-const STREAM_2: u8 = 19;
-const STREAM_3: u8 = 21;
-const HASH_WITH_EXPIRY: u8 = 22;
+/// The numbers of values end here. Greater ones announce something without a key.
+const KINDS_END: u8 = 200;
+const SLOT: u8 = 244;
 const FUNCTION: u8 = 245;
 const MODULE_FIELDS: u8 = 247;
 const IDLE: u8 = 248;
@@ -121,14 +116,33 @@ pub(crate) struct Piece {
     pub(crate) continues: bool,
     /// Number of elements in later pieces.
     pub(crate) remaining: u64,
+    /// Whether fields of this piece expire, which needs Valkey 9.
+    pub(crate) has_field_expiry: bool,
     is_empty: bool,
     kind: u8,
+    /// The time from which Redis counts the expiry of a hash's fields.
+    earliest_ms: i64,
 }
 
 impl Piece {
-    pub(crate) const fn has_field_expiry(&self) -> bool {
-        self.kind == HASH_WITH_EXPIRY
+    /// Returns the name of its type, if that comes from a module.
+    pub(crate) fn module_type(&self) -> Option<String> {
+        const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+        let id = self
+            .payload
+            .get(2..10)
+            .filter(|_| self.kind == values::MODULE)?
+            .get_u64();
+        // Nine letters of six bits each come before ten bits of a version.
+        let letter = |at: u64| char::from(LETTERS[(id >> (58 - 6 * at) & 63) as usize]);
+        Some((0..9).map(letter).collect())
     }
+}
+
+/// Names a key in a message.
+pub(crate) fn key_name(database: u64, key: &[u8]) -> String {
+    let key = crate::connection::word_of(&String::from_utf8_lossy(key));
+    format!("the key `{}` of database {database}", key.escape_debug())
 }
 
 /// Appends the format and the checksum that `RESTORE` expects.
@@ -138,32 +152,12 @@ fn sealed(mut payload: Vec<u8>, format: u16) -> Vec<u8> {
     payload
 }
 
-/// Returns the size of a reply to `DUMP` without compression, as far as it can be read.
-pub(crate) async fn plain_bytes_of(dump: &[u8]) -> u64 {
-    if !dump.contains(&COMPRESSED) {
-        return dump.len() as u64;
-    }
-    let mut reader = Reader::new(stream::iter([Ok(Bytes::copy_from_slice(dump))]));
-    reader.wants_values = false;
-    if let Ok(kind) = reader.byte().await {
-        let mut piece = Piece {
-            kind,
-            ..Piece::default()
-        };
-        while reader.value(&mut piece).await.is_ok() && piece.remaining > 0 {
-            piece.continues = true;
-        }
-    }
-    reader.saved_bytes.saturating_add(dump.len() as u64)
-}
-
-/// How a string is stored.
-enum Text {
-    Plain(u64),
-    /// A number of so many bytes.
-    Number(u64),
-    /// Stored and original length.
-    Compressed(u64, u64),
+/// Returns a reply to `FUNCTION DUMP` in the format that every supported server accepts.
+pub(crate) fn functions_of(dump: &[u8]) -> Vec<u8> {
+    sealed(
+        dump[..dump.len().saturating_sub(SEAL_BYTES)].to_vec(),
+        FORMAT_COMMON,
+    )
 }
 
 /// Reads one snapshot.
@@ -180,6 +174,11 @@ pub struct Reader<'a> {
     /// Receives all bytes that are read, while a value is wanted.
     copy: Option<Vec<u8>>,
     wants_values: bool,
+    /// Whether times of expiry are [held](crate::import::expiry).
+    pub(crate) holds_expiry: bool,
+    /// The database to which the writes after the snapshot go, unless they select one.
+    pub(crate) stream_database: u64,
+    last_key: Vec<u8>,
     format: u16,
     database: u64,
     /// A value of which further pieces follow.
@@ -202,11 +201,62 @@ impl<'a> Reader<'a> {
             saved_bytes: 0,
             copy: None,
             wants_values: true,
+            holds_expiry: false,
+            stream_database: 0,
+            last_key: Vec::new(),
             format: 0,
             database: 0,
             unfinished: None,
             marked: BTreeSet::new(),
             summary: Summary::default(),
+        }
+    }
+
+    /// Prepares to read a reply to `DUMP`, with [`Self::next_of_dump`].
+    pub(crate) fn of_dump(
+        database: u64,
+        key: &[u8],
+        expiry_ms: Option<i64>,
+        dump: &Bytes,
+    ) -> Read<Self> {
+        let seal = dump.len().checked_sub(SEAL_BYTES).filter(|at| *at > 0);
+        let seal = seal.ok_or(RdbError::Damaged("a value is too short"))?;
+        let (kind, format) = (dump[0], (&dump[seal..]).get_u16_le());
+        if !values::is_known(kind, format) {
+            return Err(RdbError::Unsupported(format!(
+                "data of a module or a newer server (type {kind}, format {format}) in {}",
+                key_name(database, key)
+            )));
+        }
+        let mut reader = Self::new(stream::iter([Ok(dump.slice(1..seal))]));
+        reader.unfinished = Some(Piece {
+            database,
+            key: key.to_vec(),
+            expiry_ms,
+            kind,
+            ..Piece::default()
+        });
+        Ok(reader)
+    }
+
+    /// Returns the next piece of a reply to `DUMP`.
+    pub(crate) async fn next_of_dump(&mut self) -> Read<Option<Piece>> {
+        match self.unfinished.take() {
+            Some(piece) => self.with_value(piece).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Says how far the snapshot has been read, for example up to its damage.
+    #[must_use]
+    pub fn place(&self) -> String {
+        match self.last_key.as_slice() {
+            [] => format!("at byte {}", self.position()),
+            key => format!(
+                "at byte {}, in or after {}",
+                self.position(),
+                key_name(self.database, key)
+            ),
         }
     }
 
@@ -301,13 +351,18 @@ impl<'a> Reader<'a> {
             self.format =
                 format.ok_or(RdbError::Damaged("it does not begin with REDIS or VALKEY"))?;
         }
-        let mut piece = match self.unfinished.take() {
+        let piece = match self.unfinished.take() {
             Some(piece) => piece,
             None => match self.next_key().await? {
                 Some(piece) => piece,
                 None => return Ok(None),
             },
         };
+        self.with_value(piece).await.map(Some)
+    }
+
+    /// Completes a piece with its value, or the next part of that.
+    async fn with_value(&mut self, mut piece: Piece) -> Read<Piece> {
         let start = self.plain_position();
         let payload = self.value(&mut piece).await?;
         piece.plain_bytes = (self.plain_position() - start).saturating_add(piece.key.len() as u64);
@@ -317,13 +372,16 @@ impl<'a> Reader<'a> {
                 ..piece.clone()
             });
         }
-        let format = if piece.has_field_expiry() {
+        let format = if piece.has_field_expiry {
             FORMAT_9
         } else {
             FORMAT_COMMON
         };
         piece.payload = payload.map(|it| sealed(it, format)).unwrap_or_default();
-        Ok(Some(piece))
+        if self.holds_expiry {
+            piece.expiry_ms = piece.expiry_ms.map(held);
+        }
+        Ok(piece)
     }
 
     /// Reads everything up to the next value.
@@ -338,6 +396,7 @@ impl<'a> Reader<'a> {
                     expiry_ms = Some(i64::from(i32::from_le_bytes(self.array().await?)) * 1000);
                 }
                 SIZES => self.lengths(2).await?,
+                SLOT => self.lengths(3).await?,
                 IDLE => self.lengths(1).await?,
                 FREQUENCY => self.skip(1).await?,
                 FIELD => self.field().await?,
@@ -348,14 +407,17 @@ impl<'a> Reader<'a> {
                     self.strings(1).await?;
                     self.summary.functions = self.copy.take().unwrap_or_default();
                 }
-                kind @ (STRING..=SORTED_SET | MODULE | 9..=STREAM_3) => break kind,
-                // Redis uses this number for something else.
-                HASH_WITH_EXPIRY if self.format >= FORMAT_9 => break HASH_WITH_EXPIRY,
+                kind if values::is_known(kind, self.format) => break kind,
                 other => {
                     let format = self.format;
-                    let what = format!(
+                    let mut what = format!(
                         "data of a module or a newer server (type {other}, format {format})"
                     );
+                    if other < KINDS_END
+                        && let Ok(key) = self.text().await
+                    {
+                        what = format!("{what} in {}", key_name(self.database, &key));
+                    }
                     return Err(RdbError::Unsupported(what));
                 }
             }
@@ -370,8 +432,8 @@ impl<'a> Reader<'a> {
             *self.summary.keys.entry(database).or_default() += 1;
         }
         self.summary.is_partial |= database == 0 && key == PARTIAL.as_bytes();
-        self.summary.has_module_types |= kind == MODULE;
-        self.summary.has_field_expiry |= kind == HASH_WITH_EXPIRY;
+        self.summary.has_module_types |= kind == values::MODULE;
+        self.last_key.clone_from(&key);
         Ok(Some(Piece {
             database,
             key,
@@ -389,279 +451,11 @@ impl<'a> Reader<'a> {
             b"valkey-ver" | b"redis-ver" => summary.version = Some(value),
             b"ctime" => summary.created_s = value.parse().ok(),
             b"used-mem" => summary.memory_bytes = value.parse().ok(),
+            b"repl-stream-db" => self.stream_database = value.parse().unwrap_or(0),
             b"repl-id" => summary.history = Some(value),
             b"repl-offset" => summary.offset = value.parse().ok(),
             _ => {}
         }
         Ok(())
     }
-
-    /// Reads what a module stores, in a key or outside of keys.
-    async fn module_fields(&mut self) -> Read<()> {
-        self.lengths(1).await?;
-        loop {
-            match self.length().await? {
-                0 => return Ok(()),
-                1 | 2 => self.lengths(1).await?,
-                3 => self.skip(4).await?,
-                4 => self.skip(8).await?,
-                _ => self.strings(1).await?,
-            }
-        }
-    }
-
-    /// Reads a value or its next piece, and returns its bytes if they are wanted.
-    async fn value(&mut self, piece: &mut Piece) -> Read<Option<Vec<u8>>> {
-        let (kind, start) = (piece.kind, self.position());
-        if matches!(
-            kind,
-            LIST..=SORTED_SET | QUICKLIST | QUICKLIST_2 | HASH_WITH_EXPIRY
-        ) {
-            if !piece.continues {
-                piece.remaining = self.length().await?;
-                piece.is_empty = piece.remaining == 0;
-            }
-            // The number of elements is filled in below, in its form with 32 bits.
-            self.copy = self.wants_values.then(|| vec![kind, 0x80, 0, 0, 0, 0]);
-            // Each element of these is a node with about a thousand entries.
-            let most = RDB_PIECE_ELEMENTS
-                / if matches!(kind, QUICKLIST | QUICKLIST_2) {
-                    1000
-                } else {
-                    1
-                };
-            let mut count = 0;
-            while piece.remaining > 0
-                && count < most
-                && self.position() - start < RESTORE_BATCH_BYTES as u64
-            {
-                self.element(kind).await?;
-                piece.remaining -= 1;
-                count += 1;
-            }
-            if let Some(copy) = &mut self.copy {
-                copy[2..6].copy_from_slice(&count.to_be_bytes());
-            }
-        } else {
-            self.copy = self.wants_values.then(|| vec![kind]);
-            match kind {
-                STREAM | STREAM_2 | STREAM_3 => self.stream(kind).await?,
-                MODULE => self.module_fields().await?,
-                // Small collections are stored as one string.
-                _ => self.strings(1).await?,
-            }
-        }
-        fits(self.position() - start)?;
-        Ok(self.copy.take())
-    }
-
-    async fn element(&mut self, kind: u8) -> Read<()> {
-        self.lengths(u64::from(kind == QUICKLIST_2)).await?;
-        self.strings(1 + u64::from(matches!(kind, HASH | HASH_WITH_EXPIRY)))
-            .await?;
-        match kind {
-            SORTED_SET | HASH_WITH_EXPIRY => self.skip(8).await,
-            SORTED_SET_TEXT => match self.byte().await? {
-                // Infinite, or not a number.
-                253.. => Ok(()),
-                digits => self.skip(digits.into()).await,
-            },
-            _ => Ok(()),
-        }
-    }
-
-    async fn stream(&mut self, kind: u8) -> Read<()> {
-        const ID: u64 = 16;
-        const TIME: u64 = 8;
-        let nodes = self.length().await?;
-        self.strings(nodes.saturating_mul(2)).await?;
-        self.lengths(if kind == STREAM { 3 } else { 8 }).await?;
-        for _group in 0..self.length().await? {
-            self.strings(1).await?;
-            self.lengths(if kind == STREAM { 2 } else { 3 }).await?;
-            for _pending in 0..self.length().await? {
-                self.skip(ID + TIME).await?;
-                self.lengths(1).await?;
-            }
-            for _consumer in 0..self.length().await? {
-                self.strings(1).await?;
-                self.skip(if kind == STREAM_3 { 2 * TIME } else { TIME })
-                    .await?;
-                let pending = self.length().await?;
-                self.skip(pending.saturating_mul(ID)).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads and decodes a string outside of a value.
-    async fn text(&mut self) -> Read<Vec<u8>> {
-        let form = self.form().await?;
-        let (stored, length) = match form {
-            Text::Plain(length) | Text::Number(length) => (length, length),
-            Text::Compressed(stored, length) => (stored, length),
-        };
-        if stored.max(length) > RDB_KEY_BYTES_MAX {
-            return Err(RdbError::Unsupported(format!(
-                "a key whose name has {length} bytes"
-            )));
-        }
-        self.copy = Some(Vec::new());
-        self.skip(stored).await?;
-        let bytes = self.copy.take().unwrap_or_default();
-        match form {
-            Text::Plain(_) => Ok(bytes),
-            Text::Number(_) => Ok(bytes
-                .as_slice()
-                .get_int_le(bytes.len())
-                .to_string()
-                .into_bytes()),
-            Text::Compressed(..) => {
-                expand(&bytes, length).ok_or(RdbError::Damaged("a name cannot be expanded"))
-            }
-        }
-    }
-
-    async fn strings(&mut self, count: u64) -> Read<()> {
-        for _ in 0..count {
-            let stored = match self.form().await? {
-                Text::Plain(stored) | Text::Number(stored) => stored,
-                Text::Compressed(stored, length) => {
-                    let saved = length.saturating_sub(stored);
-                    self.saved_bytes = self.saved_bytes.saturating_add(saved);
-                    stored
-                }
-            };
-            self.skip(stored).await?;
-        }
-        Ok(())
-    }
-
-    async fn form(&mut self) -> Read<Text> {
-        Ok(match self.byte().await? {
-            first @ 0xc0..=0xc2 => Text::Number(1 << (first & 3)),
-            COMPRESSED => Text::Compressed(self.length().await?, self.length().await?),
-            first => Text::Plain(self.length_from(first).await?),
-        })
-    }
-
-    async fn lengths(&mut self, count: u64) -> Read<()> {
-        for _ in 0..count {
-            self.length().await?;
-        }
-        Ok(())
-    }
-
-    async fn length(&mut self) -> Read<u64> {
-        let first = self.byte().await?;
-        self.length_from(first).await
-    }
-
-    async fn length_from(&mut self, first: u8) -> Read<u64> {
-        Ok(match first {
-            0..0x40 => first.into(),
-            0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte().await?]).into(),
-            0x80 => u32::from_be_bytes(self.array().await?).into(),
-            0x81 => u64::from_be_bytes(self.array().await?),
-            _ => return Err(RdbError::Damaged("a length is invalid")),
-        })
-    }
-
-    async fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
-        let mut bytes = [0; N];
-        for byte in &mut bytes {
-            *byte = self.byte().await?;
-        }
-        Ok(bytes)
-    }
-
-    async fn byte(&mut self) -> Read<u8> {
-        self.fill().await?;
-        let byte = self.chunk[0];
-        self.advance(1).map(|()| byte)
-    }
-
-    async fn skip(&mut self, mut count: u64) -> Read<()> {
-        while count > 0 {
-            self.fill().await?;
-            let now = self
-                .chunk
-                .len()
-                .min(usize::try_from(count).unwrap_or(usize::MAX));
-            self.advance(now)?;
-            count -= now as u64;
-        }
-        Ok(())
-    }
-
-    fn advance(&mut self, count: usize) -> Read<()> {
-        if let Some(copy) = &mut self.copy {
-            fits((copy.len() + count) as u64)?;
-            copy.extend_from_slice(&self.chunk[..count]);
-        }
-        self.chunk.advance(count);
-        Ok(())
-    }
-
-    fn position(&self) -> u64 {
-        self.arrived - self.chunk.len() as u64
-    }
-
-    fn plain_position(&self) -> u64 {
-        self.position().saturating_add(self.saved_bytes)
-    }
-
-    async fn fill(&mut self) -> Read<()> {
-        if self.chunk.is_empty() && !self.fetch().await? {
-            return Err(RdbError::Damaged("it ends too early"));
-        }
-        Ok(())
-    }
-
-    /// Replaces the chunk with the next one that is not empty. Returns whether there is one.
-    async fn fetch(&mut self) -> Read<bool> {
-        self.checksum.update(&std::mem::take(&mut self.unchecked));
-        self.chunk = Bytes::new();
-        while self.chunk.is_empty() {
-            let Some(chunk) = self.source.try_next().await? else {
-                return Ok(false);
-            };
-            self.chunk = chunk;
-        }
-        self.arrived += self.chunk.len() as u64;
-        self.unchecked = self.chunk.clone();
-        Ok(true)
-    }
-}
-
-fn fits(value_bytes: u64) -> Read<()> {
-    if value_bytes > RDB_VALUE_BYTES_MAX {
-        return Err(RdbError::Unsupported(format!(
-            "a string or stream of more than {} MiB",
-            RDB_VALUE_BYTES_MAX >> 20
-        )));
-    }
-    Ok(())
-}
-
-/// Expands LZF: each control byte announces either literal bytes or a repetition of earlier ones.
-fn expand(mut stored: &[u8], length: u64) -> Option<Vec<u8>> {
-    let mut text = Vec::new();
-    while (text.len() as u64) < length {
-        let control = usize::from(*stored.split_off_first()?);
-        let count = match control >> 5 {
-            0 => {
-                text.extend(stored.split_off(..=control)?);
-                continue;
-            }
-            7 => 9 + usize::from(*stored.split_off_first()?),
-            short => 2 + short,
-        };
-        let distance = ((control & 0x1f) << 8) + usize::from(*stored.split_off_first()?) + 1;
-        let start = text.len().checked_sub(distance)?;
-        for at in start..start + count {
-            text.push(text[at]);
-        }
-    }
-    (stored.is_empty() && text.len() as u64 == length).then_some(text)
 }

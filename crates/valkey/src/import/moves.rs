@@ -1,0 +1,214 @@
+//! The record of an import that follows its source, and the steps that begin and end one.
+//!
+//! The record is a key in database 0, and each transaction of followed writes also writes the position into it. So any
+//! server that becomes the primary knows exactly which of the source's writes it has, and goes on from there.
+
+use redis::{Pipeline, cmd, pipe};
+use serde::{Deserialize, Serialize};
+
+use super::{CLOSED, DataClient, ImportError, InPlace, MOVE, PARTIAL, Source};
+use crate::connection::{Connection, number_of, text_of};
+use crate::limits::LEASE_KEY;
+use crate::{ServerClient, ValkeyError};
+
+/// Asks for the closure and writes the record, also when the memory is full. Returns 0 if both existed.
+const BEGIN: &str = "#!lua flags=allow-oom
+local found = redis.call('EXISTS', KEYS[1], KEYS[2])
+redis.call('MSET', KEYS[1], 'yes', KEYS[2], ARGV[1])
+return 2 - found";
+
+/// Swaps two databases, or empties those from one number to another. The keys, which are the charm's, stay in database 0.
+const AROUND_OWN_KEYS: &str = "#!lua flags=allow-oom
+redis.call('SELECT', 0)
+local own = {}
+for i, key in ipairs(KEYS) do
+  own[i] = {redis.call('GET', key), redis.call('PTTL', key)}
+  redis.call('DEL', key)
+end
+if ARGV[1] == 'swap' then redis.call('SWAPDB', ARGV[2], ARGV[3]) end
+for database = ARGV[2], ARGV[1] == 'empty' and ARGV[3] or -1 do
+  redis.call('SELECT', database)
+  redis.call('FLUSHDB', 'ASYNC')
+end
+redis.call('SELECT', 0)
+for i, key in ipairs(KEYS) do
+  if own[i][1] then redis.call('SET', key, own[i][1]) end
+  if own[i][2] >= 0 then redis.call('PEXPIRE', key, own[i][2]) end
+end
+return 1";
+
+/// An import that follows its source. It has no secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// The server that it follows.
+    pub source: Source,
+    /// URI of the secret with the login.
+    pub secret: Option<String>,
+    /// Number of databases that this application has.
+    pub databases: u64,
+    /// Used memory at which the import gives up.
+    pub memory_limit_bytes: u64,
+    /// Where the data is that the application had before.
+    pub replaced: Option<String>,
+    /// How often the copy has begun.
+    pub copies: u64,
+    /// Whether fields of hashes may have a held expiry.
+    pub has_field_expiry: bool,
+    /// How far it has come.
+    pub phase: Phase,
+}
+
+/// How far a [`Move`] has come. Clients are shut out in each phase.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    /// The application still has its own data. An interruption ends the import.
+    Closing,
+    /// The data is worth nothing yet.
+    Copying,
+    /// The data is that of the source at this position.
+    Following(Position),
+    /// The data is complete, and the source is no longer needed.
+    Completing,
+    /// It cannot go on, for this reason.
+    Failed(String),
+}
+
+/// A place in the history of the source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// Replication id.
+    pub history: String,
+    /// Replication offset, in bytes.
+    pub offset: u64,
+    /// The database that the source's writes have selected there.
+    pub database: u64,
+}
+
+impl Move {
+    fn text(&self) -> String {
+        // Nothing in it can fail to serialize.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// Adds the commands that write the record.
+    pub(super) fn add_to<'a>(&self, commands: &'a mut Pipeline) -> &'a mut Pipeline {
+        commands
+            .cmd("SELECT")
+            .arg(0)
+            .cmd("SET")
+            .arg(MOVE)
+            .arg(self.text())
+    }
+}
+
+/// Adds a command that does `what` to the databases with these numbers: `swap` or `empty`.
+pub(super) fn around_own_keys(commands: &mut Pipeline, what: &str, first: u64, second: u64) {
+    commands
+        .cmd("EVAL")
+        .arg(AROUND_OWN_KEYS)
+        .arg(4)
+        .arg(&[CLOSED, PARTIAL, MOVE, LEASE_KEY]);
+    commands.arg(what).arg(first).arg(second);
+}
+
+/// Returns an open transaction that deletes all data and functions.
+pub(super) fn emptying(record: &Move) -> Pipeline {
+    let mut commands = pipe();
+    around_own_keys(
+        commands.cmd("MULTI"),
+        "empty",
+        0,
+        record.databases.saturating_sub(1),
+    );
+    commands.cmd("FUNCTION").arg("FLUSH").cmd("SELECT").arg(0);
+    commands
+}
+
+async fn read(connection: &Connection) -> Result<Option<Move>, ValkeyError> {
+    let text = text_of(&connection.ask("GET", cmd("GET").arg(MOVE)).await?);
+    let record = text.map(|it| serde_json::from_str(&it)).transpose();
+    record.map_err(|_| connection.misfit("GET", "the record of the import is damaged"))
+}
+
+#[allow(
+    clippy::missing_errors_doc,
+    reason = "each command can fail with any `ValkeyError`"
+)]
+impl ServerClient {
+    /// Returns the import that follows its source, if there is one. The connection must use database 0.
+    pub async fn current_move(&self) -> Result<Option<Move>, ValkeyError> {
+        read(self.connection()).await
+    }
+}
+
+#[allow(
+    clippy::missing_errors_doc,
+    reason = "each step can fail with any `ImportError`"
+)]
+impl InPlace<'_> {
+    /// Returns the import that follows its source, if there is one.
+    pub async fn current_move(&self) -> Result<Option<Move>, ImportError> {
+        self.target().select(0).await?;
+        Ok(read(&self.target().connection).await?)
+    }
+
+    /// As [`Self::close`], together with the record.
+    pub async fn close_for(&self, record: &Move) -> Result<bool, ImportError> {
+        let mut commands = pipe();
+        commands
+            .cmd("SELECT")
+            .arg(0)
+            .cmd("EVAL")
+            .arg(BEGIN)
+            .arg(2)
+            .arg(&[CLOSED, MOVE])
+            .arg(record.text());
+        Ok(self
+            .target()
+            .write(&commands)
+            .await?
+            .last()
+            .and_then(number_of)
+            == Some(0))
+    }
+
+    /// Writes the record.
+    pub async fn record(&self, record: &Move) -> Result<(), ImportError> {
+        self.target()
+            .write(record.add_to(&mut pipe()))
+            .await
+            .map(drop)
+    }
+
+    /// Gives the keys their real expiry, and declares the data complete.
+    pub async fn complete_move(&self, record: &Move) -> Result<(), ImportError> {
+        self.record(&Move {
+            phase: Phase::Completing,
+            ..record.clone()
+        })
+        .await?;
+        self.target()
+            .release_expiry(record.has_field_expiry)
+            .await?;
+        self.complete().await
+    }
+
+    /// Ends the import and lets the clients in. Deletes the data unless it is the application's own, or complete.
+    pub async fn end_move(&self, record: &Move) -> Result<(), ImportError> {
+        let mut commands = pipe();
+        match record.phase {
+            Phase::Closing | Phase::Completing => _ = commands.cmd("MULTI").cmd("SELECT").arg(0),
+            Phase::Copying | Phase::Following(_) | Phase::Failed(_) => commands = emptying(record),
+        }
+        commands
+            .cmd("DEL")
+            .arg(&[CLOSED, PARTIAL, MOVE])
+            .cmd("EXEC");
+        self.target().write(&commands).await.map(drop)
+    }
+
+    pub(super) const fn target(&self) -> &DataClient {
+        self.0
+    }
+}
