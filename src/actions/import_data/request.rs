@@ -135,8 +135,9 @@ fn source(hosts: &str, parameters: &Map<String, Value>) -> Result<Source, String
         ));
     }
     for host in &hosts {
-        Endpoint::new(*host, port)
-            .map_err(|error| format!("parameter `host` must be an address or a name: {error}"))?;
+        Endpoint::new(*host, port).map_err(|error| {
+            format!("parameter `host` must be an address or a name, without the port: {error}")
+        })?;
     }
     let any_name = is(parameters, "tls-any-name");
     Ok(Source {
