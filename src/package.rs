@@ -19,7 +19,10 @@ const PROGRAM: &str = "bin/valkey-operator";
 pub fn write_charm(directory: &Path) -> anyhow::Result<()> {
     let is_empty = fs::read_dir(directory).map_or(true, |mut all| all.next().is_none());
     ensure!(
-        is_empty || directory.join(PROGRAM).is_file(),
+        is_empty
+            || [PROGRAM, "dispatch"]
+                .iter()
+                .all(|it| directory.join(it).is_file()),
         "cannot write the charm to {}: it has other files; choose a new directory",
         directory.display()
     );

@@ -446,7 +446,7 @@ pub const REPLY_LINE_BYTES_MAX: usize = 1024;
 /// Time to connect and log in to the source of an import, which may be far away.
 pub const IMPORT_CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
-/// Interval at which an import tells the server that it follows how far it has come.
+/// Interval at which an import tells the server that it follows that it is alive.
 pub const FOLLOW_ACK_PERIOD: Duration = Duration::from_millis(200);
 
 /// Pause in which a trickle of followed writes gathers. Each transaction also writes the position.

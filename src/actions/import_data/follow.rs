@@ -70,8 +70,7 @@ pub(super) async fn begin(
         source: source.clone(),
         secret: request.secret.clone(),
         databases,
-        memory_limit_bytes: memory_of(&ours, primary.workload.memory_bytes())
-            .in_place_limit_bytes(0),
+        memory_limit_bytes: memory_of(&ours, primary.workload.memory_bytes()).limit_bytes,
         replaced: None,
         copies: 0,
         has_field_expiry: false,
@@ -213,6 +212,10 @@ async fn prove(
     }
     sleep(IMPORT_QUIET.saturating_sub(quiet_since.elapsed())).await;
     let after = theirs.facts().await.context(UNREADABLE)?;
+    ensure!(
+        !after.is_restoring,
+        "{source} is in the middle of a restore: wait for its end"
+    );
     let comparison = Comparison {
         source_took_writes: took_writes(&before, &after),
         keys_before: before.keys,

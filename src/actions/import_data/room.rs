@@ -65,7 +65,7 @@ fn refusal(
     }
     let memory = memory_of(ours, memory_bytes);
     let room = if request.follow {
-        memory.room_in_place_bytes(false)
+        memory.room_to_follow_bytes(from.data_bytes())
     } else {
         memory.room_beside_bytes(from.data_bytes())
     };

@@ -91,6 +91,11 @@ fn a_move_goes_on_after_a_broken_link_and_a_switchover_and_loses_nothing() {
     in_sync(&model, old);
     assert!(!is_open(&model));
     assert_eq!(info(old, "sync_full"), "1");
+    assert_eq!(
+        run(old, "SET waited 1; WAIT 1 500"),
+        Reply::Number(0),
+        "the import is no replica to rely on"
+    );
 
     writers.write_enough(&model);
     writers.finish();

@@ -79,7 +79,7 @@ fn expiring_fields(wire: &mut Wire, prefix: &str) {
     with(
         wire,
         prefix,
-        "HPEXPIREAT %:small 4102444800000 FIELDS 1 a; HSETEX %:large PXAT 4102444800007 FIELDS 1 c 3",
+        "HGETEX %:small PXAT 4102444800000 FIELDS 1 a; HSETEX %:large PXAT 4102444800007 FIELDS 1 c 3",
     );
     with(
         wire,

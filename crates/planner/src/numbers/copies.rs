@@ -94,6 +94,17 @@ impl Memory {
         usual.max(if is_own { self.ceiling_bytes } else { 0 })
     }
 
+    /// Returns the memory that is available for an import that follows its source. Nothing may be evicted at its end.
+    #[must_use]
+    pub fn room_to_follow_bytes(&self, data_bytes: u64) -> u64 {
+        let emptied = Self {
+            used_bytes: self.used_bytes.saturating_sub(self.data_bytes),
+            data_bytes: 0,
+            ..*self
+        };
+        emptied.room_beside_bytes(data_bytes)
+    }
+
     /// Decides how `data_bytes` can replace the present data.
     #[must_use]
     pub fn way(&self, data_bytes: u64, is_own: bool) -> Way {

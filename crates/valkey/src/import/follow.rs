@@ -227,7 +227,8 @@ impl<'a> Follower<'a> {
         loop {
             progress.set(Progress::Applied(applied));
             if told_at.is_none_or(|it| it.elapsed() >= FOLLOW_ACK_PERIOD) {
-                link.send(&format!("REPLCONF ACK {applied}")).await?;
+                // This only keeps the link alive. The real offset would satisfy a `WAIT` for the source's own replicas.
+                link.send("REPLCONF ACK 0").await?;
                 told_at = Some(Instant::now());
             }
             let mut is_full = false;

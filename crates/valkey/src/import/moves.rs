@@ -27,7 +27,7 @@ for i, key in ipairs(KEYS) do
 end
 if ARGV[1] == 'swap' then redis.call('SWAPDB', ARGV[2], ARGV[3]) end
 for database = ARGV[2], ARGV[1] == 'empty' and ARGV[3] or -1 do
-  redis.call('SELECT', database)
+  if redis.pcall('SELECT', database).err then break end
   redis.call('FLUSHDB', 'ASYNC')
 end
 redis.call('SELECT', 0)
