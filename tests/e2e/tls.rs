@@ -531,10 +531,10 @@ fn clients_trust_every_certificate_while_names_and_authorities_change() {
     all_serve(&model, &own, 2, true);
     let rename = |names| model.configure(&[("certificate-extra-sans", names)]);
 
-    rename("valkey-{unit}.example.com, no name");
+    rename("valkey-{unit}.example.com, no/name");
     wait_for_name(&model, "valkey-{unit}.example.com");
     for unit in ["valkey/0", "valkey/1"] {
-        says(&model, unit, &["certificate-extra-sans", "no name"]);
+        says(&model, unit, &["certificate-extra-sans", "no/name"]);
     }
     rename("valkey-{unit}.example.com");
     relate_issuer(&model, &[]);
