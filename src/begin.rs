@@ -1,5 +1,7 @@
 //! The beginning of every run of the charm.
 
+use std::collections::BTreeSet;
+
 use crate::{
     apply, observe, settings, tls,
     unit::{context::Context, note::Note},
@@ -17,6 +19,8 @@ pub async fn run(env: Environment, tools: HookTools) -> anyhow::Result<Context> 
     ctx.option_notes
         .extend(tls::check_extra_hosts(&ctx).map(Note::rejected));
     observe::read_rest(&mut ctx, rest).await;
+    // Not every action observes before it asks another unit.
+    observe::trust_units(&ctx, &ctx.juju.peers, &BTreeSet::new()).await;
     settings::modules::check(&mut ctx).await;
     Ok(ctx)
 }

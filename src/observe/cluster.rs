@@ -87,6 +87,33 @@ async fn has_logged_in(ctx: &Context, seen: &Observation, host: &str) -> bool {
         .any(|it| it.unwrap_or(false))
 }
 
+/// Lets the charm log in to these units, except at the hosts in `skipped`, and to nobody else.
+pub(crate) async fn trust_units(
+    ctx: &Context,
+    peers: &BTreeMap<UnitName, Unit>,
+    skipped: &BTreeSet<String>,
+) {
+    let others = peers.iter().filter(|(unit, _)| **unit != ctx.juju.me);
+    let mut known: BTreeMap<String, bool> = others
+        .filter_map(|(_, unit)| {
+            Some((
+                unit.data.address.clone()?,
+                peer_tls::is_used_to(ctx, &unit.data),
+            ))
+        })
+        .filter(|(host, _)| !skipped.contains(host))
+        .collect();
+    // What stays on the machine is not encrypted.
+    known.insert(ctx.juju.address.clone(), false);
+    peer_tls::connect_only_to(
+        &ctx.network,
+        known,
+        ctx.workload.as_ref(),
+        peer_tls::trusted(ctx),
+    )
+    .await;
+}
+
 /// Observes all units, at the addresses in `peers`.
 async fn ask(
     ctx: &Context,
@@ -115,19 +142,7 @@ async fn ask(
         })
         .filter(|(unit, host)| *unit == juju.me || !skipped.contains(host))
         .collect();
-    let mut known: BTreeMap<String, bool> = hosts
-        .iter()
-        .map(|(unit, host)| (host.clone(), peer_tls::is_used_to(ctx, &units[unit].data)))
-        .collect();
-    // What stays on the machine is not encrypted.
-    known.insert(juju.address.clone(), false);
-    peer_tls::connect_only_to(
-        &ctx.network,
-        known,
-        ctx.workload.as_ref(),
-        peer_tls::trusted(ctx),
-    )
-    .await;
+    trust_units(ctx, peers, skipped).await;
     let wanted = settings::wanted(ctx).await;
     let mut servers = BTreeMap::new();
     let mut sentinels = BTreeMap::new();

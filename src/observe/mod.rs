@@ -9,6 +9,7 @@ mod machine;
 mod relations;
 pub(crate) mod sentinels;
 
+pub(crate) use self::cluster::trust_units;
 pub(crate) use self::{
     cluster::observe_without,
     databags::{read_juju, read_rest, unit_address},
