@@ -166,7 +166,6 @@ async fn the_watchers_label_the_new_primary_without_a_hook() {
     pods.start_server(0, Some(follow));
     pods.start_sentinel(0, 0, 2);
     watchers[0] = Some(watch(&pods, 0, &namespace, dir.path()));
-    labelled(&namespace, &expected(first, &[0, other])).await;
     eventually("the replica may be promoted", LONG, || async {
         let client = pods.try_server(0).await?;
         client.config_set(&[("replica-priority", "100")]).await.ok()
@@ -177,6 +176,9 @@ async fn the_watchers_label_the_new_primary_without_a_hook() {
     })
     .await;
     pods.settle_sentinels(2, 2).await;
+
+    // The pod has no label for as long as its Sentinel still names it as the primary.
+    labelled(&namespace, &expected(first, &[0, other])).await;
 
     // While the API server is down, labels cannot change. They are corrected once it is back.
     namespace.proxy.set(State::Closed);

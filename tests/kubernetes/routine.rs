@@ -150,7 +150,13 @@ fn a_refresh_pauses_goes_back_and_is_resumed_or_forced() {
         paused("valkey/1");
         application.handle(&["setting", "start-delay-seconds=3600"]);
         let before = application.unit("valkey/1");
-        assert!(run("resume-refresh", &[]).completed());
+        let resumed = run("resume-refresh", &[]);
+        assert!(
+            resumed.completed(),
+            "{}{}",
+            resumed.all(),
+            application.describe()
+        );
         application.await_new(&[before]);
         application.handle(&["setting", "start-delay-seconds=0"]);
         let force =
