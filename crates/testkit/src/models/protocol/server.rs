@@ -49,6 +49,8 @@ impl Cluster {
             [b"SHUTDOWN", how] => return self.end(host, *how == b"SAVE"),
             _ if server.is_loading() => refusal(&Failure::Loading),
             [b"PING"] => return self.order(host, &ServerCommand::Ping),
+            // The watcher looks for the keys of a restore or an import, which the models do not have.
+            [b"MEMORY", b"USAGE", _] => Value::Nil,
             [b"EVAL", script, b"1", _, arguments @ ..] => {
                 return self.lease_script(host, script, arguments);
             }
