@@ -861,3 +861,17 @@ fn an_order_is_applied_by_a_unit_that_has_no_sentinel() {
          60701 full-disk 0 6397",
     );
 }
+
+/// The unit that was cut off heard of the departure from Juju, and its Sentinel did not. It counted the members, took
+/// itself for a majority with the one that was left, and began a second primary.
+#[test]
+fn a_unit_that_is_cut_off_during_a_removal_starts_no_second_primary() {
+    holds(
+        "seed=16 units=3 juju=4.0 mib=0
+         0 durable-writes false
+         30000 add-unit
+         30000 cut-off 2 28000
+         30000 remove-unit 0
+         30000 kill-server 2",
+    );
+}

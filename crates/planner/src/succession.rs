@@ -469,7 +469,12 @@ fn of_stopped_member(seen: &Observation) -> Succession {
         }
         Consensus::NoMajority { answering, needed } => {
             let alone = voters == 1 && seen.local.identity.is_some();
-            let still_mine = seen.votes_for(&seen.local.address) >= blocking(voters);
+            // A unit that has left since may have helped to elect another member.
+            let listed = seen
+                .monitor(&seen.me)
+                .filter(|_| voters > 1)
+                .map_or(0, |it| it.others.len() + 1);
+            let still_mine = seen.votes_for(&seen.local.address) >= blocking(voters.max(listed));
             if still_mine || (alone && !seen.local.has_sentinel_file) {
                 return of_reported_primary(seen, voters);
             }
