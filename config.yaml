@@ -70,6 +70,20 @@ options:
       Port on which each unit reports over HTTP whether its server is the primary or a replica, so that a
       load balancer such as HAProxy can lead clients to it: 1024 to 65535, for example 8008. 0 means that
       no port is opened. Applied without a restart.
+  gateway-port:
+    type: int
+    default: 0
+    description: |
+      Port on which each unit leads clients to the current primary, so that they need to know nothing of
+      Sentinel: 1024 to 65534, for example 6400. The next port does the same for clients with TLS. Related
+      applications get this port. 0 means that there is no gateway. Applied without a restart.
+  durable-writes:
+    type: boolean
+    default: false
+    description: |
+      Whether the gateway holds each reply until a majority of the units has what it reflects, so that no
+      failover takes it back. Needs gateway-port and three units. Clients that connect to a server directly
+      get no such promise. The status says from when it holds. Applied without a restart.
   metrics-port:
     type: int
     default: 0

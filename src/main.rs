@@ -1,7 +1,7 @@
 //! The charm's one binary: Juju dispatches every hook and action to it.
 //!
-//! Without arguments it runs what the environment says. `watch` and `backup` are long-lived; `plan`
-//! and `verify` explain without acting.
+//! Without arguments it runs what the environment says. `watch`, `gateway` and `backup` are long-lived;
+//! `plan` and `verify` explain without acting.
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -9,7 +9,7 @@ use clap::{Parser, Subcommand};
 use juju::Environment;
 use valkey_operator::{
     actions,
-    daemons::{backups, offline, watcher},
+    daemons::{backups, gateway, offline, watcher},
     dispatch, package,
     unit::logging::{self, Output},
 };
@@ -33,6 +33,12 @@ enum Command {
     /// Makes, verifies and restores backups; started by the charm itself.
     Backup {
         /// The watcher's configuration.
+        #[arg(long)]
+        file: PathBuf,
+    },
+    /// Leads clients to the primary; started by the charm itself.
+    Gateway {
+        /// Its configuration, written by the charm.
         #[arg(long)]
         file: PathBuf,
     },
@@ -117,6 +123,9 @@ fn main() -> ExitCode {
         match command {
             Some(Command::Watch { file }) => watcher::run(&file).await.map(|()| ExitCode::SUCCESS),
             Some(Command::Backup { file }) => backups::run(&file).await.map(|()| ExitCode::SUCCESS),
+            Some(Command::Gateway { file }) => Box::pin(gateway::run(&file))
+                .await
+                .map(|()| ExitCode::SUCCESS),
             Some(Command::PreStart { file }) => Box::pin(offline::pre_start::run(&file))
                 .await
                 .map(|()| ExitCode::SUCCESS),

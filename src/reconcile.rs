@@ -11,6 +11,7 @@
 //! The [`planner`] makes the decisions; `observe` only reads, and `apply` only acts. Each concern returns [`Note`]s, from
 //! which the statuses and the next wake-up are made.
 
+mod gateway;
 mod import;
 mod outcome;
 pub mod pacing;
@@ -86,6 +87,7 @@ pub(crate) async fn run_with(
 ) -> anyhow::Result<Outcome> {
     let leaving = intent == Intent::Leave;
     publisher::claim(ctx);
+    notes.extend(Box::pin(gateway::prepare(ctx, &intent)).await);
     let (Outcome { mut seen, plan }, failure) = match Box::pin(settle(ctx, &intent)).await? {
         Settled::Now(outcome, failure) => (outcome, failure),
         Settled::Later(seen) => {
@@ -114,6 +116,7 @@ pub(crate) async fn run_with(
     if !leaving {
         place::publish(ctx).await;
         notes.extend(users::added::reconcile(ctx, &seen).await);
+        notes.extend(Box::pin(gateway::reconcile(ctx, &seen)).await?);
         notes.extend(settings::further::reconcile(ctx, &seen).await);
         notes.extend(settings::manual::check(ctx, &seen).await);
         notes.extend(limit_memory(ctx, &seen).await);

@@ -35,6 +35,7 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
     let left = reconcile::run(ctx, Intent::Leave).await.map(drop);
     match &left {
         Ok(()) => {
+            apply::gateway::stop(ctx).await?;
             if let Err(error) = apply::delete_passwords(ctx).await {
                 // A broken disk must not block the removal.
                 warn!(
@@ -95,6 +96,7 @@ async fn end_services(ctx: &mut Context) -> anyhow::Result<()> {
     let gone = matches!(ctx.juju.mine.state, UnitState::Left | UnitState::Detached);
     if gone || ctx.juju.dying {
         apply::stop_charm_services(ctx).await?;
+        apply::gateway::stop(ctx).await?;
     } else if ctx.juju.mine.state == UnitState::Member
         && let Some(Workload::Pebble(pebble)) = &ctx.workload
     {
@@ -135,6 +137,7 @@ async fn end(env: Environment, tools: HookTools) -> anyhow::Result<()> {
         }
     };
     apply::stop_charm_services(&ctx).await?;
+    apply::gateway::stop(&ctx).await?;
     if let Some(workload) = &ctx.workload {
         for service in [Service::Sentinel, Service::Server] {
             if workload

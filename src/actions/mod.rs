@@ -10,6 +10,7 @@ pub mod client_passwords;
 pub mod confirm_data_source;
 pub mod failover_history;
 pub mod fault_tolerance;
+mod gateway;
 pub mod import_data;
 pub mod pre_check;
 pub mod pre_refresh;
@@ -188,6 +189,7 @@ async fn external_findings(ctx: &Context, seen: &Observation) -> pods::services:
             )
         }));
     found.wrong.extend(name_service::trouble(ctx).await);
+    gateway::check(ctx, seen, &mut found).await;
     found
 }
 

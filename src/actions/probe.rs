@@ -84,6 +84,8 @@ pub async fn probe(ctx: &Context, seen: &Observation) -> Probes {
                 if seen
                     .server(unit)
                     .is_none_or(|server| server.loading.is_some())
+                    // With durable writes, Sentinel must not have all of them.
+                    || seen.is_elected()
                 {
                     return Vec::new();
                 }

@@ -1,6 +1,7 @@
 //! Applies the steps of a plan. Each step is one call of an adapter, and the first failure stops the plan.
 
 mod databags;
+pub(crate) mod gateway;
 mod membership;
 mod processes;
 mod replication;

@@ -130,7 +130,7 @@ pub async fn start_watch(ctx: &Context) -> anyhow::Result<()> {
     start_charm_service(&workload, Service::Watch).await
 }
 
-/// Starts the watcher or the backup service, unless it runs.
+/// Starts one of the charm's own services, unless it runs.
 ///
 /// # Errors
 ///
@@ -171,7 +171,12 @@ fn charm_launch(service: Service, layout: &Layout) -> anyhow::Result<Launch> {
     let args = [
         std::ffi::OsString::from(service.name()),
         "--file".into(),
-        layout.watch_file().into(),
+        if service == Service::Gateway {
+            layout.gateway_file()
+        } else {
+            layout.watch_file()
+        }
+        .into(),
     ];
     Ok(Launch::new(program, args))
 }
@@ -192,7 +197,9 @@ pub async fn renew_unit_files(ctx: &Context, with_watch: bool) -> anyhow::Result
     let layout = systemd.layout();
     let mut launches = Vec::new();
     if with_watch {
-        launches.push((Service::Watch, charm_launch(Service::Watch, layout)?));
+        for service in [Service::Watch, Service::Gateway] {
+            launches.push((service, charm_launch(service, layout)?));
+        }
     }
     if let Ok(binary) = systemd.server().await {
         launches.extend([

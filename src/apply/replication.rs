@@ -5,7 +5,7 @@ use futures::future::join_all;
 use tracing::{info, warn};
 
 use crate::{
-    data::history,
+    data::{history, terms},
     settings,
     tls::members::set_failover_timeout,
     unit::{
@@ -90,8 +90,12 @@ pub(super) async fn apply_settings(ctx: &Context) -> anyhow::Result<()> {
         && with_tls.is_some_and(|with_tls| with_tls != link.tls)
     {
         calm_sentinels(ctx, !link.tls).await;
-        // It resumes on the other port where it was.
-        client.replicaof(Some(primary)).await?;
+        // It resumes on the other port where it was. Only the elector may attach a server that it may just have detached.
+        let own = endpoint(&ctx.juju.address, SERVER_PORT)?;
+        let is_elected = terms::is_elected(ctx).await;
+        client
+            .replicaof(Some(if is_elected { &own } else { primary }))
+            .await?;
     } else if announced.is_some() && before.get(settings::ANNOUNCED) != announced {
         client.reconnect_to_primary().await?;
     }
@@ -201,7 +205,16 @@ pub(super) async fn switch_over(
         SERVER_PORT,
     )?;
     let plan = plan(seen, source, to, leaving)?;
-    let record = switchover::switch_over(&plan, ctx.require_credentials()?).await?;
+    let record = if seen.is_elected() {
+        Box::pin(super::gateway::switch_over(
+            &plan,
+            to,
+            ctx.require_credentials()?,
+        ))
+        .await?
+    } else {
+        switchover::switch_over(&plan, ctx.require_credentials()?).await?
+    };
     finish(ctx, seen, &record, true).await
 }
 

@@ -6,7 +6,7 @@ use tracing::{info, warn};
 use crate::{
     data::{
         last_start::{Failure, Kills, LastStart, record_start},
-        memory, position,
+        memory, position, terms,
     },
     pods::standing,
     settings, tls,
@@ -27,7 +27,9 @@ use planner::{
 };
 use valkey::{
     Role, ServerClient, ValkeyError,
-    configuration::{Persistence, StartFrom, databases_in, for_replay, without_tls},
+    configuration::{
+        Persistence, ServerSettings, StartFrom, databases_in, for_replay, without_tls,
+    },
     credentials::hexadecimal,
 };
 use workload::{
@@ -178,6 +180,7 @@ pub async fn prepare_server(
         !is_ending,
         "the pod is ending; the next one starts the server"
     );
+    ctx.is_elected = terms::is_elected(ctx).await;
     // A start by systemd has no hook that has checked them.
     settings::modules::check(ctx).await;
     let binary = workload.server().await?;
@@ -191,24 +194,8 @@ pub async fn prepare_server(
     delete_leftovers(&workload, Service::Server).await;
     let data = workload.data_presence().await?;
 
-    let mut settings = settings::server(
-        ctx,
-        &workload,
-        ctx.require_credentials()?,
-        &binary.version,
-        follow,
-    )?;
+    let mut settings = settings_at_start(ctx, &workload, &binary.version, follow, &data).await?;
     settings.min_replicas_to_write = u16::try_from(min_replicas)?;
-    if let Some((file, peers)) = tls::files_for_start(ctx).await {
-        settings.tls_file = Some(file);
-        settings.peer_tls = peers;
-    }
-    settings.options.tls_only = ctx.closes_plain_ports();
-    anyhow::ensure!(
-        settings.tls_file.is_some() || !settings.options.tls_only,
-        "cannot start the server without a certificate while option tls-only is set"
-    );
-    settings.options.max_memory = memory::limit_at_start(ctx, &workload, &data).await?;
     let databases = known_databases(ctx, &workload, &last, &data, follow).await?;
     settings.options.databases = starting::databases(databases);
     let wants_log = ctx.options.persistence == Persistence::Aof;
@@ -248,6 +235,7 @@ pub async fn prepare_server(
         .write(&layout.server_config(), text.as_bytes(), PRIVATE)
         .await?;
     settings::further::record(&workload, ctx.options.further.live().into_keys().collect()).await?;
+    terms::record_start(ctx, &workload, source, &data).await?;
     mark_start(ctx, &workload, &data).await?;
     let is_lowered = Some(settings.options.databases) < databases.written_with;
     let start = LastStart {
@@ -275,6 +263,33 @@ pub async fn prepare_server(
     ctx.juju.mine.settings = Some(digest);
     ctx.juju.mine.server_version = Some(binary.version);
     Ok(launch)
+}
+
+/// Returns the settings of a start, as far as they do not depend on the file that it loads.
+async fn settings_at_start(
+    ctx: &mut Context,
+    workload: &Workload,
+    version: &str,
+    follow: Option<&str>,
+    data: &DataPresence,
+) -> anyhow::Result<ServerSettings> {
+    let mut settings =
+        settings::server(ctx, workload, ctx.require_credentials()?, version, follow)?;
+    if ctx.is_elected {
+        // It has forgotten its promises. Only the elector, which has them on disk, may attach it.
+        settings.replicaof = Some(settings.endpoint.clone());
+    }
+    if let Some((file, peers)) = tls::files_for_start(ctx).await {
+        settings.tls_file = Some(file);
+        settings.peer_tls = peers;
+    }
+    settings.options.tls_only = ctx.closes_plain_ports();
+    anyhow::ensure!(
+        settings.tls_file.is_some() || !settings.options.tls_only,
+        "cannot start the server without a certificate while option tls-only is set"
+    );
+    settings.options.max_memory = memory::limit_at_start(ctx, workload, data).await?;
+    Ok(settings)
 }
 
 fn digest(texts: &[&str]) -> String {

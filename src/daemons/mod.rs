@@ -1,6 +1,7 @@
-//! What runs without a hook: the watcher, the backup service, and the commands before a start and at a shutdown.
+//! What runs without a hook: the watcher, the gateway, the backup service, and the commands before a start and at a shutdown.
 
 pub mod backups;
+pub mod gateway;
 pub(crate) mod metrics;
 pub mod offline;
 pub(crate) mod supervise;

@@ -33,20 +33,21 @@ pub async fn run(
     }
     let mut terminated = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut backoff = Backoff::new(WATCH_PERIOD, WATCH_RESTART_MAX);
+    // After a refresh, the kernel reports it as deleted.
+    let program = std::env::current_exe().context("cannot find the charm's program")?;
     loop {
         let started_at = Instant::now();
-        let mut child =
-            Command::new(std::env::current_exe().context("cannot find the charm's program")?)
-                .args([
-                    std::ffi::OsStr::new(service.name()),
-                    std::ffi::OsStr::new("--file"),
-                    file.as_os_str(),
-                ])
-                .env(CHILD, std::process::id().to_string())
-                .stdin(Stdio::null())
-                .kill_on_drop(true)
-                .spawn()
-                .context("cannot start the service")?;
+        let mut child = Command::new(&program)
+            .args([
+                std::ffi::OsStr::new(service.name()),
+                std::ffi::OsStr::new("--file"),
+                file.as_os_str(),
+            ])
+            .env(CHILD, std::process::id().to_string())
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()
+            .context("cannot start the service")?;
         tokio::select! {
             _ = terminated.recv() => {
                 // The watcher has nothing to finish. The backup service aborts its upload.

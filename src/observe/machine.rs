@@ -173,6 +173,7 @@ pub(super) async fn foreign(ctx: &Context) -> Option<String> {
     }
     let mut local = Local::bare(ctx.juju.address.clone());
     local.identity = identity(workload).await;
+
     local.has_data = !workload.data_presence().await.ok()?.is_empty();
     foreign_data(&local, deployment)
 }
@@ -198,6 +199,7 @@ pub(super) async fn observe(
     local.server = process(Service::Server).await;
     local.sentinel = process(Service::Sentinel).await;
     local.watch = process(Service::Watch).await;
+    local.term_record = crate::data::terms::record(ctx).await;
     local.identity = identity(workload).await;
     if let Ok(data) = workload.data_presence().await {
         let snapshot_bytes = data.snapshot.as_ref().map_or(0, |file| file.bytes);

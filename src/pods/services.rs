@@ -22,6 +22,7 @@ pub fn wanted(seen: &Observation) -> Wanted {
             .map(|(unit, role)| (pod_of_unit(unit.as_str()), label(role)))
             .collect(),
         services: roles::speaks_for_all(seen),
+        gateway: seen.settings.gateway_port,
     }
 }
 

@@ -21,6 +21,12 @@ pub(crate) fn primary_host(
     host_in(&Endpoints::of(ctx, seen, services)?.primary)
 }
 
+/// Returns the port of the option, once the gateway of `unit` listens there.
+pub(super) fn gateway_port(ctx: &Context, seen: &Observation, unit: &UnitName) -> Option<u16> {
+    let listens = seen.units.get(unit)?.data.gateway;
+    listens.filter(|_| listens == ctx.options.gateway_port)
+}
+
 /// Returns the host in the result of [`at`].
 pub(super) fn host_in(address: &str) -> Option<String> {
     let (host, _) = address.rsplit_once(':')?;
@@ -33,6 +39,7 @@ pub(crate) struct Endpoints {
     pub(super) primary: String,
     pub(super) replicas: String,
     pub(super) sentinels: String,
+    pub(super) gateways: String,
     pub(super) version: String,
 }
 
@@ -68,8 +75,14 @@ impl Endpoints {
         } else {
             &[]
         };
+        let gateway =
+            gateway_port(ctx, seen, &primary).map(|it| it.saturating_add(with_tls.into()));
+        let has_gateway = |unit: &&UnitName| gateway_port(ctx, seen, unit).is_some();
         let mut found = Self {
-            primary: at(host, port),
+            primary: at(host, gateway.unwrap_or(port)),
+            gateways: gateway
+                .map(|port| list(&mut members.iter().filter(has_gateway), port))
+                .unwrap_or_default(),
             replicas: list(&mut members.iter().filter(in_sync), port),
             sentinels: list(&mut sentinels.iter(), sentinel_port),
             version: seen.version_of(&primary).unwrap_or_default().to_owned(),
@@ -78,19 +91,19 @@ impl Endpoints {
         if ctx.api_server().is_some() && services.exist()? {
             // The host of a pod is `<pod>.<application>-endpoints.<domain>`.
             let domain = host.splitn(3, '.').nth(2)?;
-            let service = |role: PodRole| {
+            let service = |role: PodRole, port| {
                 let name = role.service(&ctx.juju.application);
                 at(&format!("{name}.{domain}"), port)
             };
-            found.primary = service(PodRole::Primary);
+            found.primary = service(PodRole::Primary, gateway.unwrap_or(port));
             if !found.replicas.is_empty() {
-                found.replicas = service(PodRole::Replica);
+                found.replicas = service(PodRole::Replica, port);
             }
         }
         Some(found)
     }
 
-    pub(super) fn fields(&self) -> [(&'static str, &str); 5] {
+    pub(super) fn fields(&self) -> [(&'static str, &str); 6] {
         let mode = if self.sentinels.is_empty() {
             ""
         } else {
@@ -100,6 +113,7 @@ impl Endpoints {
             ("endpoints", &self.primary),
             ("read-only-endpoints", &self.replicas),
             ("sentinel-endpoints", &self.sentinels),
+            ("gateway-endpoints", &self.gateways),
             ("version", &self.version),
             ("mode", mode),
         ]

@@ -23,7 +23,7 @@ use planner::{
 };
 use valkey::{configuration::open_default_user, limits::SERVER_PORT};
 
-use super::endpoints::primary_host;
+use super::endpoints::{gateway_port, primary_host};
 
 /// Tells related applications where the primary is, if they may use it.
 ///
@@ -88,7 +88,8 @@ pub(super) async fn publish(
         let Some(primary) = primary_host(ctx, seen, services) else {
             return Ok(());
         };
-        (host, port) = (primary, SERVER_PORT.to_string());
+        let gateway = seen.primary().and_then(|it| gateway_port(ctx, seen, &it));
+        (host, port) = (primary, gateway.unwrap_or(SERVER_PORT).to_string());
     }
     let of_application = Databag::from([("leader-host".to_owned(), host.clone())]);
     let of_unit = Databag::from([("hostname".to_owned(), host), ("port".to_owned(), port)]);

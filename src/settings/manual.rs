@@ -24,7 +24,9 @@ struct Started {
 }
 
 /// Parts of the names of settings that change during normal operation, and not by hand.
-const OPERATIONAL: [&str; 10] = [
+const OPERATIONAL: [&str; 12] = [
+    valkey::durable::STATEMENT,
+    valkey::durable::REQUEST,
     "auth",
     "pass",
     "user",

@@ -14,11 +14,11 @@ use crate::{
     unit::{
         connections::endpoint,
         context::{AGENT, Context, METRICS},
-        limits::METRICS_PORT,
         watch_file::WatchFile,
     },
 };
 use planner::{detection::Detection, observation::Settings};
+use valkey::limits::METRICS_PORT;
 use valkey::{
     Credentials, InternalUser, Version,
     configuration::{
@@ -171,7 +171,7 @@ pub async fn fingerprint(workload: &Workload, service: Service) -> Option<String
     let launch = match service {
         Service::Server => server_launch(binary.path, workload.layout()),
         Service::Sentinel => sentinel_launch(binary.path, workload.layout()),
-        Service::Watch | Service::Backup => return None,
+        Service::Watch | Service::Backup | Service::Gateway => return None,
     };
     let mut found = workload.fingerprint(service, &build, &launch).await.ok()?;
     found.truncate(FINGERPRINT_CHARACTERS);
@@ -248,6 +248,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
             databases: None,
             pause,
             unfenced,
+            gateway_port: ctx.options.gateway_port,
         },
         (None, _) => Settings {
             down_after_ms,
@@ -263,6 +264,7 @@ pub async fn wanted(ctx: &Context) -> Settings {
             databases: Some(ctx.options.databases),
             pause,
             unfenced,
+            gateway_port: ctx.options.gateway_port,
         },
     }
 }

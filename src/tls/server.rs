@@ -48,6 +48,13 @@ fn hosts(ctx: &Context) -> BTreeSet<String> {
     let address = &ctx.juju.address;
     let mut hosts = extra_hosts(ctx).0;
     hosts.insert(address.clone());
+    // A client reaches this server through the gateway of any unit, and checks the address that it has used.
+    let others = ctx
+        .juju
+        .peers
+        .values()
+        .filter(|_| ctx.options.gateway_port.is_some());
+    hosts.extend(others.filter_map(|it| it.data.address.clone()));
     let is_pod = ctx.is_pod();
     // The host of a pod is `<pod>.<application>-endpoints.<model>.svc.<domain of the cluster>`.
     if let Some(domain) = address.splitn(3, '.').nth(2).filter(|_| is_pod) {

@@ -59,6 +59,10 @@ pub struct Context {
     pub users_secret: Option<UsersSecret>,
     /// Passwords from option `system-users` that differ from those in use. Only the leader knows them.
     pub requested_credentials: Option<Credentials>,
+    /// Whether electors choose the primary, as they do with durable writes.
+    pub is_elected: bool,
+    /// The voters that the gateway knew before Juju was asked for the units.
+    pub voters: planner::durable::Voters,
 }
 
 impl Context {
@@ -101,6 +105,8 @@ impl Context {
             option_notes: Vec::from_iter(invalid_pause.map(Note::rejected)),
             users_secret: None,
             requested_credentials: None,
+            is_elected: false,
+            voters: planner::durable::Voters::default(),
         }
     }
 

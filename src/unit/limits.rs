@@ -5,6 +5,8 @@ use std::time::Duration;
 // Earlier releases had these here.
 #[doc(hidden)]
 pub use crate::former_paths::limits::*;
+#[doc(hidden)]
+pub use valkey::limits::METRICS_PORT;
 
 // --- Juju -----------------------------------------------------------------------------------
 
@@ -344,9 +346,6 @@ pub const HTTP_ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// sources of the metrics. A disk that hangs must not use up the watcher's memory.
 pub const HTTP_BLOCKING_THREADS_MAX: usize = 4;
 
-/// Port of the metrics if option `metrics-port` names none: the one that is registered for `redis_exporter`.
-pub const METRICS_PORT: u16 = 9121;
-
 /// Pause between two collections of the metrics. Scrapes that arrive meanwhile share the next one, so a flood of them
 /// costs the server no more than the watcher's own questions.
 pub const METRICS_PAUSE: Duration = Duration::from_millis(250);
@@ -522,3 +521,64 @@ pub const IMPORT_CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 
 /// Number of copies after which an import gives up if the last one has broken off.
 pub const IMPORT_COPIES_MAX: u64 = 10;
+
+// --- Gateway --------------------------------------------------------------------------------
+
+/// Raise this when a refresh has to restart running gateways. That cuts their connections, so others leave them alone.
+pub const GATEWAY_REVISION: u32 = 1;
+
+/// Interval at which a gateway reads its file, and asks the servers and the local Sentinel.
+pub const GATEWAY_PERIOD: Duration = Duration::from_millis(100);
+
+/// The same while the primary changes. An election takes about five rounds.
+pub const GATEWAY_HURRIED_PERIOD: Duration = Duration::from_millis(4);
+
+/// How long a gateway hurries after the last news.
+pub const GATEWAY_HURRY: Duration = Duration::from_millis(300);
+
+/// Steps that an elector takes without a pause. Taking over needs four.
+pub const ELECTOR_STEPS_MAX: usize = 8;
+
+/// How long an answer of another unit counts. Well below the shortest detection time.
+pub const GATEWAY_ANSWER_LASTS: Duration = Duration::from_secs(1);
+
+/// Longest wait for a Sentinel, of which a gateway has several to ask.
+pub const GATEWAY_ASK_LIMIT: Duration = Duration::from_millis(300);
+
+/// How long a new connection waits for a primary, and a reply for a majority. Longer than the slowest failover with
+/// the default detection times.
+pub const GATEWAY_HOLD_LIMIT: Duration = Duration::from_secs(30);
+
+/// Pause before a gateway asks again for a marker that too few voters have.
+pub const GATEWAY_BARRIER_RETRY: Duration = Duration::from_millis(1);
+
+/// Size of the buffer that all connections read into.
+pub const GATEWAY_READ_BYTES: usize = 64 * 1024;
+
+/// Bytes that a gateway keeps for one direction of a connection before it stops reading. With a round trip of a
+/// millisecond to the replicas, one client still gets 256 MiB a second.
+pub const GATEWAY_CONNECTION_BYTES_MAX: usize = 256 * 1024;
+
+/// The same for all connections together.
+pub const GATEWAY_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// What a connection may keep beyond that, so that clients that do not read cannot stop the others.
+pub const GATEWAY_SPARE_BYTES: usize = 2 * 1024;
+
+/// Connections that the kernel keeps until the gateway accepts them. After a failover, all clients come at once.
+pub const GATEWAY_BACKLOG: u32 = 4096;
+
+/// File descriptors that a gateway keeps for its own work.
+pub const GATEWAY_OWN_FILES: u64 = 128;
+
+/// How long no reply must have come before a gateway counts as drained for a switchover.
+pub const GATEWAY_QUIET: Duration = Duration::from_millis(8);
+
+/// How long a switchover waits for the gateways in each of its two phases. Subscribers may never be quiet.
+pub const GATEWAY_DRAIN_LIMIT: Duration = Duration::from_millis(400);
+
+/// How long a gateway obeys a switchover. Its caller may have died.
+pub const GATEWAY_REQUEST_LASTS: Duration = Duration::from_secs(4);
+
+/// How long a hook waits for the gateway to report on a new port.
+pub const GATEWAY_START_LIMIT: Duration = Duration::from_secs(3);

@@ -14,6 +14,7 @@ use crate::unit::{
     note::Note,
 };
 use planner::Observation;
+use valkey::{InternalUser, configuration::has_role_rights};
 use valkey::{
     ServerClient,
     configuration::{added_users, is_client_user, is_declared, user_in},
@@ -100,6 +101,10 @@ async fn adopt_added_users(
         .map(user_in)
         .filter(|name| !is_client_user(name) && !declared.contains_key(*name))
         .filter(|name| *name != "default" || !changes_default)
+        .filter(|name| {
+            *name != InternalUser::CharmedSentinelValkey.name()
+                || has_role_rights(found) == has_role_rights(&own)
+        })
         .collect();
     if !changed.is_empty() {
         warn!(

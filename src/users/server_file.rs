@@ -14,6 +14,7 @@ use valkey::{
     configuration::{
         DEFAULT_USER, added_users, client_user_with_channels, declared_user_with_channels,
         is_client_user, is_declared, open_default_user, server_users, user_in, with_added_users,
+        without_role_rights,
     },
 };
 use workload::{Backend as _, Workload};
@@ -137,6 +138,9 @@ pub fn kept_users_with(
     other: Option<&Credentials>,
 ) -> String {
     let mut text = server_users(current, other);
+    if context.is_elected {
+        text = without_role_rights(&text);
+    }
     for (name, user) in &context.juju.app_wanted.client_users {
         // The leader has checked the pattern before.
         if let Ok(line) =

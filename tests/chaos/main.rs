@@ -14,6 +14,8 @@
 mod alerts;
 mod crashes;
 mod disk;
+mod durable;
+mod history;
 mod net;
 mod net_tests;
 mod partitions;

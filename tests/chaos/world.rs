@@ -61,6 +61,23 @@ impl World {
 
     /// Like [`Self::new`], with another number of units, and with small disks of `disk_mib` MiB.
     pub fn with_disks(case: &'static str, units: usize, disk_mib: Option<u32>) -> Self {
+        let mut world = Self::quiet(case, units, disk_mib, &[]);
+        world.writers = Some(writers::start(
+            &world.model,
+            world.primary.address,
+            &world.net.namespace(CLIENT),
+            &world.net.namespace_of(number(&world.primary.name)),
+        ));
+        world
+    }
+
+    /// Like [`Self::with_disks`], with options and without writers.
+    pub fn quiet(
+        case: &'static str,
+        units: usize,
+        disk_mib: Option<u32>,
+        options: &[(&str, &str)],
+    ) -> Self {
         let model = Model::new().detecting();
         let net = Net::new();
         net.record_state(model.state());
@@ -75,18 +92,12 @@ impl World {
                 })
                 .collect()
         });
-        model.deploy(units, &[]);
+        model.deploy(units, options);
         let settled = model.settled(units, A_UNIT * u32::try_from(units).unwrap_or(3));
         let primary = settled.primary;
-        let writers = writers::start(
-            &model,
-            primary.address,
-            &net.namespace(CLIENT),
-            &net.namespace_of(number(&primary.name)),
-        );
         Self {
             case,
-            writers: Some(writers),
+            writers: None,
             disks,
             model,
             net,
@@ -258,6 +269,16 @@ impl World {
 
     /// Returns the processes of a unit's watcher: the parent, which restarts it, and the child.
     pub fn watcher_processes(&self, unit: &Unit) -> Vec<i32> {
+        let found = self.processes(unit, "watch");
+        assert!(!found.is_empty(), "{} has no watcher", unit.name);
+        found
+    }
+
+    /// Returns the processes of any service of a unit.
+    pub fn processes(&self, unit: &Unit, service: &str) -> Vec<i32> {
+        if ["server", "sentinel"].contains(&service) {
+            return Vec::from_iter(self.process(unit, service));
+        }
         let mark = self
             .model
             .state()
@@ -271,12 +292,11 @@ impl World {
                 let line = fs::read(Path::new("/proc").join(pid.to_string()).join("cmdline"))
                     .unwrap_or_default();
                 let line = String::from_utf8_lossy(&line).replace('\0', " ");
-                line.contains(" watch ") && line.contains(&mark)
+                line.contains(&format!(" {service} ")) && line.contains(&mark)
             })
             .collect();
         // The parent comes first, so that it cannot restart the child.
         found.sort_unstable();
-        assert!(!found.is_empty(), "{} has no watcher", unit.name);
         found
     }
 }

@@ -1,4 +1,4 @@
-//! The recipes of `docs/how-to/frameworks.md`, with the real frameworks and the users that the page declares.
+//! The recipes of `docs/how-to/frameworks.md` and `frameworks-gateway.md`, with the real frameworks and the users that the page declares.
 
 use std::{
     collections::BTreeMap,
@@ -18,6 +18,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process_group};
 use testkit::{
     declared::{declare, everywhere},
+    gateway,
     model::{A_UNIT, Model},
     programs::{repository, shared},
     stores::act,
@@ -79,15 +80,29 @@ impl Drop for Running {
 }
 
 /// Writes a framework's recipe and program to a directory. Returns that, and the line that declares its user.
-fn prepare(place: &Path, name: &str, program: &str, with_prefix: bool) -> (PathBuf, String) {
-    let page = fs::read_to_string(repository().join("docs/how-to/frameworks.md")).unwrap();
-    let section = page.split("\n## ").find(|it| it.starts_with(name)).unwrap();
-    let mut blocks = section
-        .split("```")
-        .skip(1)
-        .step_by(2)
-        .map(|block| block.split_once('\n').unwrap().1);
-    let (user, recipe) = (blocks.next().unwrap(), blocks.next().unwrap());
+fn prepare(
+    place: &Path,
+    name: &str,
+    program: &str,
+    with_prefix: bool,
+    with_gateway: bool,
+) -> (PathBuf, String) {
+    let blocks = |page: &str| -> Vec<String> {
+        let page = fs::read_to_string(repository().join("docs/how-to").join(page)).unwrap();
+        let section = page.split("\n## ").find(|it| it.starts_with(name)).unwrap();
+        let blocks = section.split("```").skip(1).step_by(2);
+        blocks
+            .map(|block| block.split_once('\n').unwrap().1.to_owned())
+            .collect()
+    };
+    let user = blocks("frameworks.md").remove(0);
+    let recipe = blocks(if with_gateway {
+        "frameworks-gateway.md"
+    } else {
+        "frameworks.md"
+    })
+    .pop()
+    .unwrap();
     let line = user
         .trim()
         .strip_prefix("shop: ")
@@ -96,7 +111,7 @@ fn prepare(place: &Path, name: &str, program: &str, with_prefix: bool) -> (PathB
     let lines = recipe
         .split_inclusive('\n')
         .filter(|line| with_prefix || !line.ends_with(" prefix\n"));
-    let folder = place.join(format!("{name}-{with_prefix}"));
+    let folder = place.join(format!("{name}-{with_prefix}-{with_gateway}"));
     fs::create_dir_all(&folder).unwrap();
     fs::write(
         folder
@@ -198,11 +213,16 @@ fn all_work(model: &Model, running: &mut [Running], after: &str) {
     println!("ten more numbers after {after}: {times:.1?}");
 }
 
-fn go_on(with_prefix: bool) {
+fn go_on(with_prefix: bool, with_gateway: bool) {
     let place = shared().join("clients/frameworks");
     install(&place, &format!("{PYTHON} && {NODE}"));
     let model = Model::new().detecting().with_units(3);
-    let prepared = FRAMEWORKS.map(|(name, program, _)| prepare(&place, name, program, with_prefix));
+    if with_gateway {
+        model.configure(&gateway::DURABLE);
+        gateway::durable(&model, 3);
+    }
+    let prepared = FRAMEWORKS
+        .map(|(name, program, _)| prepare(&place, name, program, with_prefix, with_gateway));
     let names =
         FRAMEWORKS.map(|(name, ..)| format!("with-{}", name.to_lowercase().replace('.', "")));
     let users: Vec<(&str, &str)> = names
@@ -223,6 +243,10 @@ fn go_on(with_prefix: bool) {
         everywhere(&model, user, PASSWORD, true);
         let environment = BTreeMap::from([
             ("VALKEY_HOSTS", hosts.join(",")),
+            (
+                "VALKEY_URL",
+                format!("redis://{user}:{PASSWORD}@{}:{}/0", hosts[0], gateway::PORT),
+            ),
             ("VALKEY_USER", user.clone()),
             ("VALKEY_PASSWORD", PASSWORD.to_owned()),
             ("PYTHONPATH", place.join("libraries").display().to_string()),
@@ -244,6 +268,10 @@ fn go_on(with_prefix: bool) {
         "{refused}"
     );
 
+    // The one address must not be that of the lost machine.
+    if with_gateway && model.settled(3, A_UNIT).primary.host == hosts[0] {
+        model.switch_over(None);
+    }
     let lost = model.settled(3, A_UNIT).primary;
     model.handle(&["kill", &lost.name]);
     model.promoted(&lost);
@@ -252,10 +280,15 @@ fn go_on(with_prefix: bool) {
 
 #[test]
 fn frameworks_with_all_keys_go_on_after_switchovers_and_a_failover() {
-    go_on(false);
+    go_on(false, false);
 }
 
 #[test]
 fn frameworks_with_a_prefix_go_on_after_switchovers_and_a_failover() {
-    go_on(true);
+    go_on(true, false);
+}
+
+#[test]
+fn frameworks_without_sentinel_go_on_through_the_gateway() {
+    go_on(true, true);
 }

@@ -8,11 +8,12 @@ use std::{fs, time::Duration};
 
 use testkit::{
     drills::IN_FLIGHT,
-    hooks, large_data,
+    gateway, hooks, large_data,
     model::{A_UNIT, Model, Unit},
     pods::{Net, Pods},
     programs,
     timing::{PLANNED_GAP, SERVER_HUNG},
+    writers::{Kind, Writers},
 };
 
 use crate::health::check;
@@ -271,4 +272,21 @@ fn pods_without_plain_ports_restart_a_killed_server() {
     closed();
     model.switch_over(None);
     closed();
+}
+
+#[test]
+fn durable_writes_go_on_through_an_eviction_a_crash_and_a_refresh() {
+    let (mut pods, _) = Pods::deployed(3);
+    pods.stop_writers();
+    pods.configure(&gateway::DURABLE);
+    let primary = gateway::durable(&pods, 3).primary;
+    let writers = Writers::start(&pods, &[Kind::Gateway; 3]);
+    pods.evict(&[], &[primary]);
+    pods.kill_server(&gateway::durable(&pods, 3).primary);
+    writers.flowing(&pods);
+    gateway::durable(&pods, 3);
+    let before = pods.units();
+    pods.refresh();
+    pods.await_new(&before);
+    writers.expect_nothing_lost(&pods, &gateway::durable(&pods, 3).primary);
 }

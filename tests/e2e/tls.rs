@@ -1,5 +1,6 @@
 //! Clients can connect with TLS, and change to it and back while the application runs.
 
+mod gateway;
 mod issuers;
 mod only;
 
@@ -72,6 +73,16 @@ fn handshake_with(
     name: ServerName<'static>,
     own: Option<&str>,
 ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+    handshake_at(authority, SocketAddr::new(address, TLS_PORT), name, own)
+}
+
+/// The same on any port.
+fn handshake_at(
+    authority: &str,
+    address: SocketAddr,
+    name: ServerName<'static>,
+    own: Option<&str>,
+) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authority.as_bytes()) {
         let certificate = certificate.map_err(io::Error::other)?;
@@ -88,7 +99,7 @@ fn handshake_with(
         None => settings.with_no_client_auth(),
     };
     let mut session = ClientConnection::new(Arc::new(settings), name).map_err(io::Error::other)?;
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, TLS_PORT), ANSWER)?;
+    let mut stream = TcpStream::connect_timeout(&address, ANSWER)?;
     stream.set_read_timeout(Some(ANSWER))?;
     while session.is_handshaking() {
         session.complete_io(&mut stream)?;

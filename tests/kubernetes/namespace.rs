@@ -233,6 +233,7 @@ pub fn wanted(me: u32, services: bool, roles: &str) -> Wanted {
         })
         .collect();
     Wanted {
+        gateway: None,
         application: APP.to_owned(),
         me: format!("valkey-{me}"),
         roles,

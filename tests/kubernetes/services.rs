@@ -171,3 +171,34 @@ async fn services_stay_ours_if_juju_puts_its_name_on_them() {
     assert!(report.is_right(), "{report}");
     check(&namespace);
 }
+
+#[tokio::test]
+async fn the_primarys_service_has_the_ports_of_the_gateway_while_there_is_one() {
+    let cluster = Cluster::shared();
+    let namespace = cluster.namespace();
+    namespace.trust(true);
+    assert!(settle(&namespace).await.is_right());
+    let want = || kubernetes::Wanted {
+        gateway: Some(6400),
+        ..wanted(0, true, "0 primary")
+    };
+    assert!(
+        keep(&namespace.access(), want(), async || want())
+            .await
+            .unwrap()
+            .is_right()
+    );
+    let ports = |kind: &str| -> Vec<Value> {
+        let service = namespace.get(&format!("services/valkey-{kind}")).unwrap();
+        service["spec"]["ports"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| it["targetPort"].clone())
+            .collect()
+    };
+    assert_eq!(ports("primary"), [6379, 6380, 6400, 6401]);
+    assert_eq!(ports("replicas"), [6379, 6380]);
+    assert!(settle(&namespace).await.is_right());
+    check(&namespace);
+}

@@ -46,6 +46,7 @@ fn deployment(id: Id) -> String {
 
 fn app(app: App) -> AppData {
     AppData {
+        durable_switches: 0,
         deployment_id: app.deployment.map(deployment),
         bootstrap: app.bootstrap_unit.map(|bootstrap_unit| Bootstrap {
             unit: name(bootstrap_unit.unit),
@@ -259,6 +260,7 @@ pub fn observation(world: &World, me: Id, hook: &Hook, mine: &Bag) -> Observatio
             Storage::Ready
         },
         local: Local {
+            term_record: None,
             outdated_data: false,
             address: host(me),
             server: process(own.server),

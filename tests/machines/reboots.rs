@@ -7,6 +7,7 @@ use std::{
 
 use crate::world::{IN_FLIGHT, WITHOUT_JUJU, World, service_of};
 use testkit::{
+    gateway,
     model::Unit,
     oracles,
     timing::{self, PLANNED_GAP},
@@ -150,4 +151,50 @@ fn machines_that_swap_their_addresses_wait_for_juju() {
     world
         .verify(&settled.primary)
         .expect_lost_at_most(IN_FLIGHT);
+}
+
+#[test]
+fn durable_writes_outlast_reboots_without_juju() {
+    let mut world = World::new(3);
+    world
+        .model
+        .configure(&[&gateway::DURABLE[..], &[("aof-appendfsync", "always")]].concat());
+    let primary = gateway::durable(&world.model, 3).primary;
+    let since = |world: &World| gateway::voters(&world.model, &primary).unwrap()["since"].take();
+    let promised = since(&world);
+    let told = |world: &World, command: &[&str]| {
+        world
+            .model
+            .wait_until("the gateway answers", WITHOUT_JUJU, || {
+                let wire = gateway::connect(&world.model, &primary, WITHOUT_JUJU);
+                let reply = wire
+                    .and_then(|mut it| it.call(command))
+                    .map_err(|it| it.to_string())?;
+                reply
+                    .refusal()
+                    .is_none()
+                    .then(|| reply.text())
+                    .ok_or(format!("{reply:?}"))
+            })
+    };
+    // systemd starts the gateway again, and it still runs during the switchover before a reboot.
+    world.kill_service(&primary.name, "gateway");
+    told(&world, &["SET", "told", "before the reboot"]);
+    world.machines.shut_down_next(&primary.name);
+    world.reboot_without_agents(&[&primary.name], |world| {
+        assert_eq!(world.wait_for_role(&primary, WITHOUT_JUJU), "slave");
+        assert_eq!(told(world, &["GET", "told"]).unwrap(), "before the reboot");
+    });
+    gateway::durable(&world.model, 3);
+    told(&world, &["SET", "told", "before the power cut"]);
+    world.reboot_without_agents(&["valkey/0", "valkey/1", "valkey/2"], |world| {
+        assert_eq!(
+            told(world, &["GETDEL", "told"]).unwrap(),
+            "before the power cut"
+        );
+    });
+    gateway::durable(&world.model, 3);
+    assert_eq!(since(&world), promised);
+    let settled = world.settled(3);
+    world.verify(&settled.primary).expect_nothing_lost();
 }

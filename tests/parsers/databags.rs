@@ -290,6 +290,7 @@ fn app_data() -> impl Strategy<Value = AppData> {
                 tls,
             )| {
                 AppData {
+                    durable_switches: 0,
                     deployment_id,
                     bootstrap,
                     lock,

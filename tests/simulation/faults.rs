@@ -60,6 +60,7 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
     ctx.with(|world| {
         world.note(91, || format!("FAULT {fault}"));
         losses::fault_begins(world, fault);
+        crate::durable::fault_begins(world, fault);
     });
     match *fault {
         Fault::KillServer { unit } => {
@@ -78,10 +79,17 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
                     world.cluster.kill_server(&host);
                     world.cluster.stop_sentinel(&host);
                 });
-                services::kill_watcher(ctx, unit);
+                services::kill(ctx, unit, Service::Watch);
+                services::kill(ctx, unit, Service::Gateway);
             }
         }
-        Fault::KillWatcher { unit } => services::kill_watcher(ctx, unit),
+        Fault::KillWatcher { unit } => services::kill(ctx, unit, Service::Watch),
+        Fault::KillGateway { unit } => services::kill(ctx, unit, Service::Gateway),
+        Fault::DurableWrites { on } => ctx.with(|world| {
+            world.juju.durable = Some(on);
+            world.juju.config_version += 1;
+            world.wake_agents();
+        }),
         Fault::FreezeServer { unit, duration } => {
             if let Some(host) = exists(unit) {
                 ctx.with(|world| world.cluster.freeze_server(&host));

@@ -59,6 +59,47 @@ pub fn script(seed: u64) -> Script {
     }
 }
 
+/// Returns the script of a seed for durable writes: at least three units, and more faults that overlap.
+pub fn with_durable_writes(seed: u64) -> Script {
+    let rng = &mut fastrand::Rng::with_seed(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0xd07a);
+    let mut script = script(seed);
+    script.units = script.units.max(3);
+    let times: Vec<Millis> = script.faults.iter().map(|(at, _)| *at).collect();
+    let near = |rng: &mut fastrand::Rng| {
+        let within = [100, 3_000, 12_000][rng.usize(0..3)];
+        times[rng.usize(0..times.len())] + rng.u64(0..within)
+    };
+    for _ in 0..rng.u8(1..5) {
+        let fault = match rng.u8(0..5) {
+            0 => Fault::KillGateway {
+                unit: rng.u8(0..script.units),
+            },
+            _ => unplanned(rng, script.units),
+        };
+        script.faults.push((near(rng), fault));
+    }
+    // A client that deletes everything is no failure.
+    script
+        .faults
+        .retain(|(_, fault)| *fault != Fault::FlushAll {});
+    let switch = |at, on| (at, Fault::DurableWrites { on });
+    let (one, other) = (near(rng), near(rng));
+    script.faults.extend(match rng.u8(0..8) {
+        0 => vec![
+            switch(0, false),
+            switch(one.saturating_sub(rng.u64(0..4_000)), true),
+        ],
+        1 => vec![
+            switch(0, true),
+            switch(one.min(other), false),
+            switch(one.max(other) + 1, true),
+        ],
+        _ => vec![switch(0, true)],
+    });
+    script.faults.sort_by_key(|(at, _)| *at);
+    script
+}
+
 /// Returns client relations, changes of passwords and slow starts. They come close to the other `faults`, so that they
 /// meet those, and the run hardly gets longer.
 fn additions(seed: u64, faults: &[(Millis, Fault)], known: u8) -> Vec<(Millis, Fault)> {

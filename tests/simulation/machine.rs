@@ -84,7 +84,7 @@ pub struct Unit {
     pub task: Option<Task>,
     /// Number of its failures.
     pub failures: u32,
-    /// Whether its program is running. This is used only for the watcher, whose program is not a model.
+    /// Whether its program is running. This is used only for the watcher and the gateway, which are not models.
     pub runs: bool,
 }
 
@@ -131,6 +131,11 @@ impl Machine {
     /// Returns whether the watcher is running.
     pub fn watches(&self) -> bool {
         self.services[Service::Watch as usize].runs
+    }
+
+    /// Returns whether the gateway is running.
+    pub fn has_gateway(&self) -> bool {
+        self.services[Service::Gateway as usize].runs
     }
 
     /// Ends the tasks that keep services running.

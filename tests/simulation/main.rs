@@ -10,6 +10,7 @@
 )]
 
 mod clients;
+mod durable;
 mod failover;
 mod faults;
 mod generate;

@@ -61,6 +61,8 @@ pub struct Oracles {
     pub user_reset: Millis,
     /// What else allows the loss of writes.
     pub excuses: Excuses,
+    /// What clients were told with durable writes.
+    pub durable: crate::durable::Told,
     /// When the deployment was complete.
     pub deployed_at: Option<Millis>,
     /// When a client's write was last acknowledged.
@@ -529,6 +531,9 @@ pub fn unsettled(world: &mut World) -> Option<String> {
     {
         return Some(format!("{} holds the rolling-ops lock", grant.holder));
     }
+    if let Some(why) = crate::durable::unsettled(world) {
+        return Some(why);
+    }
     let watched = alive.iter().find(|unit| !world.machines[*unit].watches());
     watched.map(|unit| format!("no watcher runs on valkey/{unit}"))
 }
@@ -644,6 +649,7 @@ pub fn taken_away(world: &mut World, unit: u8) {
 
 /// Checks at intervals what does not depend on a hook.
 pub fn watch(world: &mut World) {
+    crate::durable::watch(world);
     let now = world.now;
     if world.juju.none_alive() {
         world.oracles.gone_at = Some(now);

@@ -211,8 +211,11 @@ fn is_served(world: &World, relation: &Relation, listeners: &[Listener<'_>]) -> 
     let (primary, replicas): (Vec<&str>, Vec<&str>) = hosts
         .clone()
         .partition(|host| world.cluster.is_primary(host));
+    let gateway = world.juju.durable.map(|_| testkit::gateway::PORT);
+    let gateways = hosts.clone().filter(|_| gateway.is_some()).collect();
     for (field, hosts, port) in [
-        ("endpoints", primary, SERVER_PORT),
+        ("endpoints", primary, gateway.unwrap_or(SERVER_PORT)),
+        ("gateway-endpoints", gateways, testkit::gateway::PORT),
         ("read-only-endpoints", replicas, SERVER_PORT),
         ("sentinel-endpoints", hosts.collect(), SENTINEL_PORT),
     ] {

@@ -52,6 +52,8 @@ pub struct Outcome {
     pub acknowledged: Vec<Acknowledged>,
     /// Those that the primary lacks in the end, also where the guarantees allow that.
     pub lost: Vec<Acknowledged>,
+    /// Number of writes that the promise of durable writes covers.
+    pub promised: usize,
     /// When each fault began that may cost writes.
     pub harmed_at: Vec<Millis>,
     /// Number of observations in all hooks.
@@ -116,6 +118,7 @@ async fn live(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Ou
     begin(&ctx, script);
     run(&ctx, script, until).await;
     let outcome = ctx.with(|world| {
+        crate::durable::check(world);
         let lost = losses::check(world);
         oracles::gaps(world);
         let digest = world.trace.digest()
@@ -129,6 +132,7 @@ async fn live(script: &Script, wrong: Wrong, verbose: bool, until: Millis) -> Ou
             writes: world.cluster.acknowledged().len(),
             acknowledged: world.cluster.acknowledged().to_vec(),
             lost,
+            promised: world.oracles.durable.promised.len(),
             harmed_at: world.oracles.harmful.iter().map(|it| it.begin).collect(),
             observations: world.oracles.observations,
             hooks: world.oracles.hooks,

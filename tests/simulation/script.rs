@@ -82,6 +82,10 @@ faults! {
     KillUnit "kill-unit" (unit: u8);
     /// The watcher of a unit is killed.
     KillWatcher "kill-watcher" (unit: u8);
+    /// The gateway of a unit is killed.
+    KillGateway "kill-gateway" (unit: u8);
+    /// The gateways are switched on, with durable writes or without.
+    DurableWrites "durable-writes" (on: bool);
     /// The server of a unit freezes for a time.
     FreezeServer "freeze-server" (unit: u8, duration: Millis);
     /// The Sentinel of a unit freezes for a time.

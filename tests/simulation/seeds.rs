@@ -16,7 +16,7 @@ pub fn number(name: &str) -> Option<u64> {
 }
 
 /// Runs seeds on all cores. Returns those that failed, each with its first violation.
-fn play_seeds(from: u64, count: u64) -> Vec<(u64, String)> {
+fn play_seeds(from: u64, count: u64, script_of: fn(u64) -> Script) -> Vec<(u64, String)> {
     let next = AtomicU64::new(from);
     let failed = Mutex::new(Vec::new());
     let observations = AtomicU64::new(0);
@@ -36,7 +36,7 @@ fn play_seeds(from: u64, count: u64) -> Vec<(u64, String)> {
                     if seed >= from + count || failed.lock().unwrap().len() >= most {
                         return;
                     }
-                    let mut script = generate::script(seed);
+                    let mut script = script_of(seed);
                     script.units = units.unwrap_or(script.units);
                     let outcome = std::panic::catch_unwind(|| {
                         run::play(&script, Deciders::real(), false, until)
@@ -76,21 +76,32 @@ fn play_seeds(from: u64, count: u64) -> Vec<(u64, String)> {
 
 #[test]
 fn seeds_keep_every_promise() {
+    keep_every_promise(generate::script, number("SIMULATE_SEEDS").unwrap_or(SEEDS));
+}
+
+#[test]
+fn seeds_with_durable_writes_keep_every_promise() {
+    keep_every_promise(
+        generate::with_durable_writes,
+        number("SIMULATE_DURABLE_SEEDS").unwrap_or(2),
+    );
+}
+
+fn keep_every_promise(script_of: fn(u64) -> Script, count: u64) {
     if let Some(seed) = number("SIMULATE_SEED") {
-        return explain(&generate::script(seed));
+        return explain(&script_of(seed));
     }
     if let Ok(path) = std::env::var("SIMULATE_SCRIPT") {
         let text = std::fs::read_to_string(path).unwrap();
         return explain(&text.parse().unwrap());
     }
     let from = number("SIMULATE_FROM").unwrap_or(1);
-    let count = number("SIMULATE_SEEDS").unwrap_or(SEEDS);
-    let failed = play_seeds(from, count);
+    let failed = play_seeds(from, count, script_of);
     for (seed, what) in &failed {
         println!("seed {seed}: {what}");
     }
     if let Some((seed, _)) = failed.first().filter(|_| number("SIMULATE_KEEP").is_none()) {
-        let (script, what) = shrink::shrink(&generate::script(*seed), Deciders::real());
+        let (script, what) = shrink::shrink(&script_of(*seed), Deciders::real());
         println!("the first of them, reduced ({what}):\n{script}");
     }
     assert!(failed.is_empty(), "{} seeds failed", failed.len());

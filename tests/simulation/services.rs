@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use planner::observation::Process as Runs;
 use testkit::models::Millis;
-use valkey_operator::{offline::pre_start, watcher};
+use valkey_operator::{daemons::gateway, offline::pre_start, watcher};
 use workload::{
     Service, Stop, Stopped, WorkloadError,
     limits::{
@@ -32,6 +32,7 @@ pub fn runs(world: &World, unit: u8, service: Service) -> bool {
         Service::Sentinel => sentinel == Runs::Running,
         Service::Watch => machine.watches(),
         Service::Backup => false,
+        Service::Gateway => machine.has_gateway(),
     }
 }
 
@@ -71,7 +72,12 @@ pub fn begin(ctx: &Ctx, unit: u8, service: Service) {
 
 /// Starts the services that start at boot. Sentinel comes before the server, whose pre-start check asks it.
 pub fn boot(ctx: &Ctx, unit: u8) {
-    for service in [Service::Sentinel, Service::Server, Service::Watch] {
+    for service in [
+        Service::Gateway,
+        Service::Sentinel,
+        Service::Server,
+        Service::Watch,
+    ] {
         let enabled = ctx.with(|world| {
             let machine = world.machines.get_mut(&unit);
             machine.is_some_and(|machine| machine.service(service).enabled)
@@ -108,13 +114,20 @@ async fn keep(ctx: Ctx, unit: u8, service: Service) {
                 false
             }
             Service::Backup => panic!("no simulated application has a store"),
-            Service::Watch => {
-                set_watching(&ctx, unit, true);
-                let ended = Box::pin(watcher::watch(&layout().watch_file())).await;
-                set_watching(&ctx, unit, false);
+            Service::Watch | Service::Gateway => {
+                set_running(&ctx, unit, service, true);
+                let ended = if service == Service::Watch {
+                    Box::pin(watcher::watch(&layout().watch_file())).await
+                } else {
+                    Box::pin(gateway::run_for(&layout().gateway_file(), async |door| {
+                        crate::durable::write(&ctx, unit, door).await;
+                    }))
+                    .await
+                };
+                set_running(&ctx, unit, service, false);
                 ctx.with(|world| {
                     world.note_of(unit, 71, || {
-                        format!("the watcher of valkey/{unit} ends: {ended:?}")
+                        format!("{service} of valkey/{unit} ends: {ended:?}")
                     });
                 });
                 false
@@ -132,10 +145,10 @@ async fn keep(ctx: Ctx, unit: u8, service: Service) {
     }
 }
 
-fn set_watching(ctx: &Ctx, unit: u8, runs: bool) {
+fn set_running(ctx: &Ctx, unit: u8, service: Service, runs: bool) {
     ctx.with(|world| {
         if let Some(machine) = world.machines.get_mut(&unit) {
-            machine.service(Service::Watch).runs = runs;
+            machine.service(service).runs = runs;
         }
     });
 }
@@ -311,7 +324,7 @@ pub async fn stop(
         return Ok(Stopped::Before);
     };
     match service {
-        Service::Watch | Service::Backup => return Ok(Stopped::Ended),
+        Service::Watch | Service::Backup | Service::Gateway => return Ok(Stopped::Ended),
         Service::Sentinel => {
             ctx.with(|world| world.cluster.stop_sentinel(&host));
             return Ok(Stopped::Ended);
@@ -340,11 +353,11 @@ pub async fn stop(
     Ok(Stopped::Ended)
 }
 
-/// Kills the watcher of a unit. systemd restarts it.
-pub fn kill_watcher(ctx: &Ctx, unit: u8) {
+/// Kills the watcher or the gateway of a unit. systemd restarts it.
+pub fn kill(ctx: &Ctx, unit: u8, service: Service) {
     let killed = ctx.with(|world| {
         let machine = world.machines.get_mut(&unit);
-        machine.is_some_and(|machine| machine.service(Service::Watch).end())
+        machine.is_some_and(|machine| machine.service(service).end())
     });
     if killed {
         let own = ctx.clone();
@@ -352,10 +365,10 @@ pub fn kill_watcher(ctx: &Ctx, unit: u8) {
             own.sleep(ms(SERVICE_RESTART_PAUSE)).await;
             let wanted = own.with(|world| {
                 let machine = world.machines.get_mut(&unit).filter(|machine| machine.on);
-                machine.is_some_and(|machine| machine.service(Service::Watch).enabled)
+                machine.is_some_and(|machine| machine.service(service).enabled)
             });
             if wanted {
-                begin(&own, unit, Service::Watch);
+                begin(&own, unit, service);
             }
         });
     }

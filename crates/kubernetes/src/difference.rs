@@ -16,6 +16,8 @@ pub struct Wanted {
     pub roles: BTreeMap<String, Option<PodRole>>,
     /// Whether this unit also manages the Services.
     pub services: bool,
+    /// The first of the gateway's two ports, which the primary's Service has too.
+    pub gateway: Option<u16>,
 }
 
 impl Wanted {
@@ -156,7 +158,7 @@ fn services(wanted: &Wanted, actual: &Actual, found: &mut Difference) {
             let name = role.service(&wanted.application);
             found.foreign.push((name, manager.to_owned()));
         } else if service.metadata.deletion_timestamp.is_none()
-            && !service.is_right(&wanted.application, role, owner)
+            && !service.is_right(wanted, role, owner)
         {
             found.changes.push(Change::Repair(role));
         }
@@ -221,6 +223,7 @@ mod tests {
                 (format!("valkey-{number}"), role)
             });
         Wanted {
+            gateway: None,
             application: APP.to_owned(),
             me: "valkey-0".to_owned(),
             roles: roles.collect(),
@@ -362,7 +365,7 @@ mod tests {
         };
         for (name, edit, expected) in edits {
             let services = PodRole::ALL.into_iter().map(|role| {
-                let mut value = service(APP, role, Some(&owner()));
+                let mut value = service(&wanted, role, Some(&owner()));
                 if role == PodRole::Primary {
                     edit(&mut value);
                 }
@@ -401,13 +404,13 @@ mod tests {
 
     #[test]
     fn a_patch_removes_extra_selectors_and_keeps_other_owners() {
-        let mut value = service(APP, PodRole::Primary, None);
+        let mut value = service(&wanted(""), PodRole::Primary, None);
         value["spec"]["selector"]["x"] = "y".into();
         value["metadata"]["ownerReferences"] = serde_json::json!([
             {"apiVersion": "v1", "kind": "ConfigMap", "name": "other", "uid": "o"},
             {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": APP, "uid": "before"},
         ]);
-        let patch = service_patch(APP, PodRole::Primary, Some(&owner()), &found(value));
+        let patch = service_patch(&wanted(""), PodRole::Primary, Some(&owner()), &found(value));
         assert_eq!(patch["spec"]["selector"]["x"], serde_json::Value::Null);
         assert_eq!(patch["metadata"]["resourceVersion"], "7");
         let owners: Vec<&str> = patch["metadata"]["ownerReferences"]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::Wanted;
 use crate::limits::{SERVER_PORT, SERVER_TLS_PORT};
 
 /// Label with the name of the application on its pods and Services.
@@ -202,7 +203,7 @@ impl Service {
 
     /// Returns whether the Service selects the right pods and is deleted with the application.
     #[must_use]
-    pub fn is_right(&self, application: &str, role: PodRole, owner: Option<&Owner>) -> bool {
+    pub fn is_right(&self, wanted: &Wanted, role: PodRole, owner: Option<&Owner>) -> bool {
         let is_owned = owner.is_none_or(|owner| {
             let mut owners = self.metadata.owner_references.iter();
             owners.any(|known| known.uid == owner.uid)
@@ -210,19 +211,27 @@ impl Service {
         is_owned
             && self.metadata.labels.contains_key(MANAGER_LABEL)
             && self.spec.publish_not_ready_addresses
-            && self.spec.selector == selector(application, role)
-            && self.spec.ports == ports()
+            && self.spec.selector == selector(&wanted.application, role)
+            && self.spec.ports == ports(wanted, role)
     }
 }
 
 /// Returns the ports of the Services. Servers refuse connections to the second one unless TLS is on.
-fn ports() -> [ServicePort; 2] {
-    [("valkey", SERVER_PORT), ("valkey-tls", SERVER_TLS_PORT)].map(|(name, port)| ServicePort {
+fn ports(wanted: &Wanted, role: PodRole) -> Vec<ServicePort> {
+    let gateway = wanted.gateway.filter(|_| role == PodRole::Primary);
+    let gateway = gateway
+        .into_iter()
+        .flat_map(|it| [("gateway", it), ("gateway-tls", it.saturating_add(1))]);
+    let all = [("valkey", SERVER_PORT), ("valkey-tls", SERVER_TLS_PORT)]
+        .into_iter()
+        .chain(gateway);
+    all.map(|(name, port)| ServicePort {
         name: name.to_owned(),
         protocol: "TCP".to_owned(),
         port,
         target_port: json!(port),
     })
+    .collect()
 }
 
 /// Returns the labels that the Service of a role selects.
@@ -234,7 +243,8 @@ fn selector(application: &str, role: PodRole) -> BTreeMap<String, String> {
 
 /// Returns the desired Service of a role.
 #[must_use]
-pub fn service(application: &str, role: PodRole, owner: Option<&Owner>) -> Value {
+pub fn service(wanted: &Wanted, role: PodRole, owner: Option<&Owner>) -> Value {
+    let application = &wanted.application;
     json!({
         "apiVersion": "v1",
         "kind": "Service",
@@ -245,7 +255,7 @@ pub fn service(application: &str, role: PodRole, owner: Option<&Owner>) -> Value
         },
         "spec": {
             "selector": selector(application, role),
-            "ports": ports(),
+            "ports": ports(wanted, role),
             // A pod is also not ready while Juju's agent has trouble. Only the role decides who gets clients.
             "publishNotReadyAddresses": true,
         },
@@ -257,13 +267,13 @@ pub fn service(application: &str, role: PodRole, owner: Option<&Owner>) -> Value
 /// It only applies to the version of the Service that was read, so that it does not overwrite concurrent changes.
 #[must_use]
 pub fn service_patch(
-    application: &str,
+    wanted: &Wanted,
     role: PodRole,
     owner: Option<&Owner>,
     found: &Service,
 ) -> Value {
-    let mut patch = service(application, role, owner);
-    let wanted = selector(application, role);
+    let mut patch = service(wanted, role, owner);
+    let wanted = selector(&wanted.application, role);
     for name in found
         .spec
         .selector

@@ -121,7 +121,7 @@ impl Session {
                 self.patch("pods", pod, &patch).await
             }
             Change::Create(role) => {
-                let service = objects::service(application, *role, owner);
+                let service = objects::service(wanted, *role, owner);
                 let path = format!("services?fieldManager={MANAGER}");
                 let what = format!("create Service {}", role.service(application));
                 let body = Some(("application/json", &service));
@@ -131,7 +131,7 @@ impl Session {
                 let Some(found) = actual.services.get(role) else {
                     return Ok(());
                 };
-                let patch = objects::service_patch(application, *role, owner, found);
+                let patch = objects::service_patch(wanted, *role, owner, found);
                 let name = role.service(application);
                 self.patch("services", &name, &patch).await
             }

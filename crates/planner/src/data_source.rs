@@ -88,8 +88,11 @@ pub fn decide(seen: &Observation, unit: &UnitName, empty: bool) -> Result<Order,
                 "{unit} is still copying the data, so its data is incomplete"
             ));
         }
-        // Only a start loads files that were skipped.
-        if !server.skipped_files && matches!(seen.consensus(), Consensus::Agreed { .. }) {
+        // Only a start loads files that were skipped, and only a new decision ends the era of the electors.
+        if !server.skipped_files
+            && !seen.is_elected()
+            && matches!(seen.consensus(), Consensus::Agreed { .. })
+        {
             return Ok(Order::Promote(unit.clone()));
         }
     }

@@ -220,6 +220,7 @@ pub fn seen(text: &str) -> Observation {
         sentinels.insert(unit(kind.number), sentinel(*kind, named, &kinds, &members));
     }
     let app = AppData {
+        durable_switches: 0,
         deployment_id: Some("d".to_owned()),
         bootstrap: Some(Bootstrap {
             unit: unit(bootstrap_unit.or(number("chosen")).unwrap_or(0)),
@@ -269,6 +270,7 @@ pub fn seen(text: &str) -> Observation {
         users: Users::Ready,
         storage: Storage::Ready,
         local: Local {
+            term_record: None,
             outdated_data: false,
             program: None,
             address: host(me),

@@ -278,6 +278,13 @@ pub fn permit(seen: &Observation, plan: &Plan) -> Result<(), String> {
             ));
         }
         match step {
+            Step::Promote { .. } | Step::Follow { .. } | Step::StartServer { follow: None, .. }
+                if seen.is_elected() =>
+            {
+                return Err(format!(
+                    "cannot {step}: with durable writes, only an election changes roles"
+                ));
+            }
             Step::TakeLease => leased = true,
             Step::ReleaseLease => leased = false,
             Step::NameDeployment

@@ -20,6 +20,7 @@ pub mod data_source;
 pub mod decorated;
 pub mod detection;
 pub mod disruption;
+pub mod durable;
 pub mod facts;
 pub mod fast_failover;
 pub mod fence;

@@ -153,3 +153,14 @@ pub const UNREADY_AFTER: Duration = Duration::from_secs(5);
 /// How long a pod that sees no primary holds a rolling update by not being ready. Far longer than a failover, or than
 /// the cluster's resolver needs to know a new pod.
 pub const NO_PRIMARY_PATIENCE: Duration = Duration::from_secs(300);
+
+/// Fewest units with which durable writes survive the loss of one.
+pub const DURABLE_UNITS_MIN: usize = 3;
+
+/// How long a candidate waits for the votes of units that answer but still have a primary.
+///
+/// All replicas miss a primary at about the same time, and each looks four times a second.
+pub const VOTES_PATIENCE: Duration = Duration::from_millis(400);
+
+/// How long a unit leaves an election to a candidate that it does not reach. An election takes some milliseconds.
+pub const BALLOT_PATIENCE: Duration = Duration::from_secs(1);

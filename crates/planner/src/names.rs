@@ -46,6 +46,12 @@ impl UnitName {
         &self.text
     }
 
+    /// Returns the number of the unit.
+    #[must_use]
+    pub const fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Returns the name of the application.
     #[must_use]
     pub fn application(&self) -> &str {

@@ -110,6 +110,9 @@ pub struct Settings {
     /// Whether a primary accepts writes however few replicas it has.
     #[serde(default)]
     pub unfenced: bool,
+    /// Port of the gateways, if there are any.
+    #[serde(default)]
+    pub gateway_port: Option<u16>,
 }
 
 impl Settings {
@@ -207,6 +210,9 @@ pub struct Local {
     pub needs_more_databases: bool,
     /// Current values of the settings in [`Settings::runtime`], if the server answers.
     pub runtime: BTreeMap<String, String>,
+    /// The record of this unit's elector, while durable writes are on.
+    #[serde(default)]
+    pub term_record: Option<crate::durable::Record>,
 }
 
 impl Local {
@@ -235,6 +241,7 @@ impl Local {
             sentinel_tls_differs: false,
             needs_more_databases: false,
             runtime: BTreeMap::new(),
+            term_record: None,
         }
     }
 }

@@ -50,6 +50,9 @@ pub struct AppData {
     /// The leader, while related applications depend on it for the primary's address. It should not be the primary.
     #[serde(default)]
     pub publisher: Option<UnitName>,
+    /// How often option `durable-writes` was switched. It is on while this is odd.
+    #[serde(default)]
+    pub durable_switches: u64,
 }
 
 /// A user that option `users` declares.
@@ -253,6 +256,12 @@ pub struct UnitData {
     /// Where it runs.
     #[serde(default)]
     pub place: Place,
+    /// The port on which its gateway listens.
+    #[serde(default)]
+    pub gateway: Option<u16>,
+    /// The era of durable writes whose voters it has seen settled.
+    #[serde(default)]
+    pub settled: Option<crate::durable::Era>,
 }
 
 /// A build of Valkey on a unit.
@@ -488,6 +497,7 @@ impl AppData {
             declared_users: reader.json("declared-users").unwrap_or_default(),
             tls: reader.json("tls"),
             publisher: reader.json("publisher"),
+            durable_switches: reader.json("durable-switches").unwrap_or_default(),
         };
         (data, reader.malformed)
     }
@@ -507,6 +517,7 @@ impl AppData {
             declared_users,
             tls,
             publisher,
+            durable_switches,
         } = self;
         let mut bag = Databag::new();
         put_text(&mut bag, "deployment-id", deployment_id.as_deref());
@@ -522,6 +533,8 @@ impl AppData {
         put_json(&mut bag, "declared-users", declared_users);
         put_json(&mut bag, "tls", tls.as_ref());
         put_json(&mut bag, "publisher", publisher.as_ref());
+        let switches = Some(durable_switches).filter(|it| **it > 0);
+        put_json(&mut bag, "durable-switches", switches);
         bag
     }
 }
@@ -555,6 +568,8 @@ impl UnitData {
             program: reader.json("program"),
             resumed: reader.json("refresh-resumed"),
             place: reader.json("place").unwrap_or_default(),
+            gateway: reader.json("gateway-port"),
+            settled: reader.json("durable-era"),
         };
         (data, reader.malformed)
     }
@@ -582,6 +597,8 @@ impl UnitData {
             program,
             resumed,
             place,
+            gateway,
+            settled,
         } = self;
         let mut bag = Databag::new();
         put_text(&mut bag, "address", address.as_deref());
@@ -606,6 +623,8 @@ impl UnitData {
         );
         put_json(&mut bag, "program", program.as_ref());
         put_json(&mut bag, "refresh-resumed", resumed.as_ref());
+        put_json(&mut bag, "gateway-port", gateway.as_ref());
+        put_json(&mut bag, "durable-era", settled.as_ref());
         put_json(
             &mut bag,
             "place",
@@ -634,6 +653,7 @@ mod tests {
     #[test]
     fn databags_are_read_back_as_written() {
         let data = AppData {
+            durable_switches: 3,
             deployment_id: Some("d1".to_owned()),
             bootstrap: Some(Bootstrap {
                 unit: UnitName::new("valkey/3"),

@@ -71,6 +71,10 @@ pub enum Reason {
     },
     /// The newest data is on storage that this unit had as a pod. Juju has not given it back to the new pod.
     DataLeftBehind(UnitName),
+    /// With durable writes, no primary is elected yet. These members do not answer.
+    NoElection(Vec<UnitName>),
+    /// This unit leaves, and its vote still counts for durable writes.
+    StillVoter,
     /// There is no primary to follow.
     NoPrimary,
     /// Too few Sentinels answer to determine the primary.
@@ -152,6 +156,8 @@ impl Reason {
             | Self::LeaseUnavailable
             | Self::BootstrapUnitNotReady(_)
             | Self::NoPrimary
+            | Self::NoElection(_)
+            | Self::StillVoter
             | Self::TooFewSentinels { .. }
             | Self::CopyAwaited(_)
             | Self::BestCopyMissing(_)
@@ -230,6 +236,12 @@ impl fmt::Display for Reason {
             Self::NoStorage => f.write_str("waiting for storage `data` to be attached"),
             Self::StorageProblem(problem) => write!(f, "cannot use the storage: {problem}"),
             Self::NoPeerRelation => f.write_str("waiting for the peer relation"),
+            Self::NoElection(silent) if silent.is_empty() => f.write_str("waiting for the election of a primary"),
+            Self::NoElection(silent) => {
+                let names: Vec<&str> = silent.iter().map(UnitName::as_str).collect();
+                write!(f, "waiting for the election of a primary: {} may have the newest durable writes", names.join(", "))
+            }
+            Self::StillVoter => f.write_str("waiting until durable writes no longer need this unit"),
             Self::NoServerBinary => f.write_str(
                 "cannot find valkey-server: install it on this machine; the charm then continues by itself",
             ),

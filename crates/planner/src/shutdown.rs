@@ -55,7 +55,8 @@ pub fn of_pod(seen: &Observation) -> Decision {
     }
     let mine =
         matches!(seen.consensus(), Consensus::Agreed { host, .. } if host == seen.local.address);
-    let orphaned = mine && seen.server(&seen.me).is_none() && seen.serving().is_empty();
+    let orphaned =
+        mine && seen.server(&seen.me).is_none() && seen.serving().is_empty() && !seen.is_elected();
     match succession::promotable_replica(seen).filter(|_| orphaned) {
         // The vote of this pod's Sentinel may be needed.
         Some(_) if succession::is_left_to_sentinel(seen) => {

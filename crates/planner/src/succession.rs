@@ -9,6 +9,8 @@
 //! | a failover is running, or a unit that may have newer data is missing | [`Succession::Await`] |
 //! | no Sentinel knows a primary, or only one that is no unit | [`Succession::Undecided`]; the leader chooses the best copy ([`crate::leader`]), or a person does |
 //!
+//! With durable writes, [`crate::durable`] chooses instead, and the answer is never to promote or start a primary.
+//!
 //! [`crate::takeover`] chooses the successor of a primary that still works. [`crate::shutdown`] and
 //! [`crate::data_source`] apply both to a unit that shuts down and to the order of a person.
 
@@ -64,11 +66,35 @@ impl Succession {
     pub(crate) fn of(seen: &Observation) -> Self {
         // The process may have ended after its server was asked.
         let running = seen.local.server == Process::Running;
-        match seen.server(&seen.me).filter(|_| running) {
+        let server = seen.server(&seen.me).filter(|_| running);
+        if seen.is_elected() {
+            return of_electors(seen, server);
+        }
+        match server {
             Some(server) => of_active(seen, server),
             None if seen.mine().data.state == UnitState::Member => of_stopped_member(seen),
             None => of_joining_unit(seen),
         }
+    }
+}
+
+/// Decides while electors choose the primary. Hooks only start servers, detached, and settle what Sentinels cannot.
+fn of_electors(seen: &Observation, server: Option<&Server>) -> Succession {
+    let is_member = seen.mine().data.state == UnitState::Member;
+    let Some(server) = server else {
+        return match seen.primary() {
+            Some(primary) => Succession::Keep(primary),
+            None if is_member || seen.is_voter(&seen.me) => Succession::Keep(seen.me.clone()),
+            None => Succession::Undecided(seen.data_away().unwrap_or(Reason::NoPrimary)),
+        };
+    };
+    match of_active(seen, server) {
+        Succession::Keep(primary) if seen.serving().contains(&primary) => Succession::Keep(primary),
+        Succession::Confirm { primary, why } if is_only_active_primary(seen) => {
+            Succession::Confirm { primary, why }
+        }
+        Succession::Await(reason @ Reason::TooFewSentinels { .. }) => Succession::Await(reason),
+        _ => Succession::Await(seen.no_election()),
     }
 }
 

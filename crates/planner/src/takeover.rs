@@ -67,6 +67,9 @@ impl Observation {
         if known.dying {
             return Err("is leaving");
         }
+        if self.is_elected() && !self.is_voter(unit) {
+            return Err("does not count for durable writes yet");
+        }
         let Some(server) = self.server(unit) else {
             return Err("does not answer");
         };

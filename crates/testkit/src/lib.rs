@@ -24,6 +24,7 @@ pub mod drills;
 pub mod failing_starts;
 pub mod files;
 pub mod foreign;
+pub mod gateway;
 pub mod hooks;
 pub mod large_data;
 pub mod load;

@@ -106,6 +106,14 @@ impl Pods {
         (pods, settled)
     }
 
+    /// Stops the usual clients, for a test that has its own.
+    pub fn stop_writers(&mut self) {
+        let mut writers = self.writers.take().expect("the clients write");
+        writers.finish();
+        let primary = self.settled(self.units().len(), A_UNIT).primary;
+        crate::model::call(self, &primary, &["FLUSHALL"]);
+    }
+
     fn writers(&self) -> &Writers {
         self.writers.as_ref().expect("the clients write")
     }

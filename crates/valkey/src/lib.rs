@@ -9,6 +9,7 @@ pub mod configuration;
 mod connection;
 pub mod connection_limit;
 pub mod credentials;
+pub mod durable;
 mod encryption;
 pub mod endpoint;
 pub mod error;

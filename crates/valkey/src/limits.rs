@@ -120,6 +120,23 @@ pub const SENTINEL_CHANNELS: &str = "__sentinel__:";
 /// Channel of the primary's heartbeats. It is among [`SENTINEL_CHANNELS`], so that clients cannot publish there.
 pub const HEARTBEAT_CHANNEL: &str = "__sentinel__:heartbeat";
 
+/// Port of the metrics if option `metrics-port` names none: the one that is registered for `redis_exporter`.
+pub const METRICS_PORT: u16 = 9121;
+
+/// Shard channel of the markers with which gateways find out what the replicas have.
+pub const BARRIER_CHANNEL: &str = "__sentinel__:barrier";
+
+/// How long one `WAIT` of a gateway lasts. The gateway then looks at the set of voters again.
+pub const BARRIER_WAIT: Duration = Duration::from_millis(100);
+
+/// How long a switchover waits for the electors to make its target the primary, and to tell the Sentinels.
+///
+/// They need some milliseconds, and half a second if one of them does not run.
+pub const ELECTION_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long an elected primary waits for a Sentinel before it tells the others without it.
+pub const PROCLAIM_PATIENCE: Duration = Duration::from_millis(200);
+
 /// Maximum number of heartbeats that are read at once: those of half a minute.
 pub const HEARTBEATS_READ_MAX: usize = 120;
 

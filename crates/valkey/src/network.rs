@@ -143,6 +143,22 @@ impl Network {
         self.open(endpoint, endpoint.host()).await
     }
 
+    /// Connects to a port of a unit for somebody else, whose bytes pass as they are. The caller has to set a time limit.
+    ///
+    /// # Errors
+    ///
+    /// When `host` is not a unit's, or nothing listens there.
+    pub async fn relay_to(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+        if !self.is_trusted(host) {
+            return Err(io::Error::other("no unit is known to have this address"));
+        }
+        let found = crate::names::resolve(host)
+            .await
+            .map_err(io::Error::other)?;
+        let address = found.first().ok_or(io::ErrorKind::NotFound)?;
+        self.connect(address, port).await
+    }
+
     /// Connects to a host, usually an address. This has no time limit of its own; the caller has to set one.
     async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let source = self.read().source;

@@ -1,6 +1,7 @@
 //! Client for one valkey-server, logged in as the charm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use redis::cmd;
@@ -460,13 +461,32 @@ impl ServerClient {
     ///
     /// Any [`ValkeyError`].
     pub async fn kill_clients(&self) -> Result<usize, ValkeyError> {
-        let mut list = cmd("CLIENT");
-        list.arg("LIST").arg("TYPE").arg("normal");
-        self.connection.expect_long_answer(CLIENT_LIST_BYTES_MAX);
-        let text = self.connection.ask_text("CLIENT LIST", &list).await?;
+        let text = self.client_list().await?;
         let ids: Vec<u64> = text.lines().filter_map(external_client).collect();
         let killed = self.connection.kill(&ids).await?;
         Ok(usize::try_from(killed).unwrap_or(usize::MAX))
+    }
+
+    /// Returns the users that are connected, except the charm's own, each with the addresses from which they are.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn client_origins(&self) -> Result<BTreeSet<(String, IpAddr)>, ValkeyError> {
+        let origin = |line: &str| {
+            let address: SocketAddr = field_of(line, "addr")?.parse().ok()?;
+            Some((field_of(line, "user")?.to_owned(), address.ip()))
+        };
+        let text = self.client_list().await?;
+        let external = text.lines().filter(|line| external_client(line).is_some());
+        Ok(external.filter_map(origin).collect())
+    }
+
+    async fn client_list(&self) -> Result<String, ValkeyError> {
+        let mut list = cmd("CLIENT");
+        list.arg("LIST").arg("TYPE").arg("normal");
+        self.connection.expect_long_answer(CLIENT_LIST_BYTES_MAX);
+        self.connection.ask_text("CLIENT LIST", &list).await
     }
 
     /// Closes a replica's connection to its primary.
@@ -593,12 +613,13 @@ const SENTINEL_COMMANDS: &[&[&str]] = &[
 
 /// Returns the client id in a line of `CLIENT LIST`, or `None` if the client is an internal user.
 fn external_client(line: &str) -> Option<u64> {
-    let field = |name: &str| {
-        line.split(' ')
-            .find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
-    };
-    let own = field("user").is_some_and(|user| user.starts_with("charmed-"));
-    field("id").filter(|_| !own)?.parse().ok()
+    let own = field_of(line, "user").is_some_and(|user| user.starts_with("charmed-"));
+    field_of(line, "id").filter(|_| !own)?.parse().ok()
+}
+
+fn field_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(' ')
+        .find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Returns a duration in milliseconds, at least 1, because the server reads 0 as "no limit".

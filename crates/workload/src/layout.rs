@@ -198,6 +198,30 @@ impl Layout {
         self.run.join("promotion.json")
     }
 
+    /// Returns the gateway's configuration, which it reads again and again.
+    #[must_use]
+    pub fn gateway_file(&self) -> PathBuf {
+        self.run.join("gateway.json")
+    }
+
+    /// Returns the file with the gateway's counters and its trouble.
+    #[must_use]
+    pub fn gateway_state(&self) -> PathBuf {
+        self.run.join("gateway-state.json")
+    }
+
+    /// Returns the elector's record of promises and terms.
+    #[must_use]
+    pub fn term_record(&self) -> PathBuf {
+        self.storage.join("term.json")
+    }
+
+    /// Returns the record that tells the elector whether the server has crashed.
+    #[must_use]
+    pub fn term_start(&self) -> PathBuf {
+        self.storage.join("term-start.json")
+    }
+
     /// Returns the file with what only hooks know of the metrics.
     #[must_use]
     pub fn metrics_file(&self) -> PathBuf {

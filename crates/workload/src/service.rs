@@ -18,16 +18,24 @@ pub enum Service {
     Watch,
     /// The charm's process for backups, which runs only while there is a store.
     Backup,
+    /// The charm's relay to the primary, which runs only while an option asks for it.
+    Gateway,
 }
 
 impl Service {
     /// All services, in the order in which they start.
-    pub const ALL: [Self; 4] = [Self::Server, Self::Sentinel, Self::Watch, Self::Backup];
+    pub const ALL: [Self; 5] = [
+        Self::Server,
+        Self::Sentinel,
+        Self::Watch,
+        Self::Backup,
+        Self::Gateway,
+    ];
 
     /// Returns whether the service runs the charm's own program, as the charm's user and in its container.
     #[must_use]
     pub const fn is_charm(self) -> bool {
-        matches!(self, Self::Watch | Self::Backup)
+        matches!(self, Self::Watch | Self::Backup | Self::Gateway)
     }
 
     /// Returns the name, as used in log and pid files.
@@ -38,6 +46,7 @@ impl Service {
             Self::Sentinel => "sentinel",
             Self::Watch => "watch",
             Self::Backup => "backup",
+            Self::Gateway => "gateway",
         }
     }
 }

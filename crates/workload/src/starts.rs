@@ -146,7 +146,7 @@ fn leftovers(layout: &Layout, service: Service) -> Vec<PathBuf> {
             layout.server_config(),
         ),
         Service::Sentinel => (vec![layout.sentinel()], layout.sentinel_config()),
-        Service::Watch | Service::Backup => return Vec::new(),
+        Service::Watch | Service::Backup | Service::Gateway => return Vec::new(),
     };
     let is_leftover = |path: &PathBuf| {
         let file = name(path);

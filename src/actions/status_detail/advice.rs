@@ -32,6 +32,12 @@ pub(super) const fn advice(reason: &Reason) -> Option<&'static str> {
         Reason::DataLeftBehind(_) => Some(
             "start with an empty database with action `confirm-data-source` on the leader (`empty=true`). Then start a Valkey server on the former volume, which still exists in Kubernetes, and import its data with action `import-data`",
         ),
+        Reason::NoElection(_) => Some(
+            "bring the missing units back; if that is impossible, remove them with `juju remove-unit --force` or choose a unit's data with action `confirm-data-source`, and lose the writes that only they have",
+        ),
+        Reason::StillVoter => Some(
+            "bring the missing units back, or remove them first with `juju remove-unit --force`",
+        ),
         Reason::BestCopyMissing(_) => Some(
             "bring the missing unit back; if that is impossible, choose another unit's data with action `confirm-data-source` on the leader",
         ),

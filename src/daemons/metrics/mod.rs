@@ -7,6 +7,7 @@
 
 mod backups;
 mod facts;
+pub(crate) mod gateway;
 pub(crate) mod import;
 mod page;
 mod sentinel;

@@ -111,6 +111,7 @@ fn the_reference_lists_every_metric_and_rules_and_dashboard_use_no_other() {
         include_str!("backups.rs"),
         include_str!("facts.rs"),
         include_str!("import.rs"),
+        include_str!("gateway.rs"),
         include_str!("sentinel.rs"),
         include_str!("server.rs")
     ));

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use crate::data::gateway_files::{self, GatewayFile};
 use crate::{
     observe::sentinels::Report,
     unit::{
@@ -28,6 +29,7 @@ use valkey::{
     ValkeyError, heartbeat::Heartbeats, hello::Hello, limits::SERVER_PORT, switchover::random_id,
 };
 use workload::machine::running_time;
+use workload::{Backend as _, Workload};
 
 use super::{
     heartbeat::Heartbeat,
@@ -68,6 +70,7 @@ impl Received {
 
 /// Listens to the primary's heartbeats, and acts when they end, for as long as this future is polled.
 pub(super) async fn guard(
+    workload: &Workload,
     credentials: &Credentials,
     server: &LocalServer<'_>,
     heartbeat: &Heartbeat,
@@ -99,7 +102,7 @@ pub(super) async fn guard(
                     .ok();
             }
         }
-        if last.due(now).is_none() {
+        if last.due(now).is_none() || has_elector(workload).await {
             continue;
         }
         match Box::pin(Election::prepare(credentials, &answer, last)).await {
@@ -121,6 +124,15 @@ pub(super) async fn guard(
             ),
         }
     }
+}
+
+/// Returns whether durable writes are on. Their rule of promotion is stricter, and the gateway applies it.
+async fn has_elector(workload: &Workload) -> bool {
+    let layout = workload.layout();
+    let Some(file) = gateway_files::read::<GatewayFile>(&layout.gateway_file()).await else {
+        return false;
+    };
+    file.orders.settled || !matches!(workload.read(&layout.term_record()).await, Ok(None))
 }
 
 /// Connections to everything except the primary's machine. `None` stands for a process that does not answer.

@@ -16,6 +16,7 @@ use crate::{
     daemons::metrics::{self, Facts, Sample},
     data::{
         backup_files::{File as _, State},
+        gateway_files,
         import_files::ImportState,
     },
     observe,
@@ -26,6 +27,7 @@ use crate::{
     },
 };
 use valkey::{Credentials, SentinelClient, ServerClient};
+use workload::{Backend as _, Service};
 use workload::{Workload, machine};
 
 use super::{
@@ -111,9 +113,24 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
         };
         let mut text = metrics::render(&sample, &facts);
         text.extend(import.ok().flatten().as_ref().map(metrics::import::render));
+        text.extend(
+            timeout(METRICS_WAIT, of_gateway(workload))
+                .await
+                .ok()
+                .flatten(),
+        );
         page.text.send_replace(text.into());
         sleep(METRICS_PAUSE).await;
     }
+}
+
+async fn of_gateway(workload: &Workload) -> Option<String> {
+    let state = gateway_files::read(&workload.layout().gateway_state()).await?;
+    let runs = workload
+        .status(Service::Gateway)
+        .await
+        .is_ok_and(workload::ServiceStatus::is_running);
+    Some(metrics::gateway::render(&state, runs))
 }
 
 /// Asks through the connection that was `kept`, or through a new one if that has ended.

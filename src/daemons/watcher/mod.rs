@@ -1,8 +1,8 @@
 //! The watcher: a process that wakes the charm within a second of a change. It only acts by itself if waiting for a
 //! hook would take too long.
 //!
-//! It wakes the charm when the local Sentinel announces a change, when a local process exits, when users or the link
-//! of the local server change, and when a scheduled reconcile is due. In addition, it
+//! It wakes the charm when the local Sentinel announces a change, when a local process exits, when users, the link
+//! of the local server or the voters of durable writes change, and when a scheduled reconcile is due. In addition, it
 //!
 //! - records the position of the local data once per second,
 //! - keeps the write fence of a primary engaged until the Sentinels confirm the primary,
@@ -55,7 +55,7 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use crate::{
-    data::{position, stale_primary::Keeper},
+    data::{position, stale_primary::Keeper, terms},
     observe::sentinels,
     unit::{connections::endpoint, limits::WATCH_PERIOD, watch_file::WatchFile},
 };
@@ -135,7 +135,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(heartbeat.exchange(&workload, &file.address, &credentials)) => {}
         () = Box::pin(heartbeat.record(&workload, &waker)) => {}
         () = fence::guard(&workload, &file.address, &credentials, &server, &heartbeat, &waker, &replaced) => {}
-        () = Box::pin(fast_failover::guard(&credentials, &server, &heartbeat)) => {}
+        () = Box::pin(fast_failover::guard(&workload, &credentials, &server, &heartbeat)) => {}
         () = Box::pin(flow_control::guard(server.news())) => {}
         () = scripts::guard(server.news()) => {}
         () = Box::pin(restoring::guard(&workload, server.news(), &waker)) => {}
@@ -276,12 +276,17 @@ async fn check_every_second(
     let mut keeper = Keeper::default();
     let mut schedule = Schedule::default();
     let mut before = None;
+    let mut voters = terms::summary(workload).await;
     loop {
         clock.tick().await;
         units::trust(&credentials.network(), workload, address).await;
         let pending = schedule.check(workload).await;
         if pending == Pending::Due {
             waker.wake(wake::DUE);
+        }
+        let known = terms::summary(workload).await;
+        if std::mem::replace(&mut voters, known) != voters {
+            waker.wake("the voters of durable writes have changed");
         }
         let answer = news.next_answer().await;
         let stage = answer.as_ref().map(|answer| answer.info.stage());

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, future::pending, time::Duration};
 use tokio::{sync::Notify, time::sleep};
 use tracing::warn;
 
+use crate::data::gateway_files::{self, GatewayFile};
 use crate::unit::backoff::Backoff;
 use crate::{
     pods::{services::label, standing::server_info},
@@ -122,6 +123,8 @@ async fn desired_state(
             .await
             .is_ok_and(|status| !status.is_running());
     let mut wanted = wanted(application, me, primary, info.as_ref(), stopped);
+    let gateway = gateway_files::read::<GatewayFile>(&workload.layout().gateway_file()).await;
+    wanted.gateway = gateway.and_then(|it| it.port);
     // The Services also lead to pods that are not ready, and a pod that is lost cannot remove its own label.
     if wanted.services {
         let lost = lost_replicas(&file.address, credentials, info.as_ref()).await;
@@ -193,6 +196,7 @@ fn wanted(
         me,
         roles,
         services,
+        gateway: None,
     }
 }
 

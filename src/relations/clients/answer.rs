@@ -187,6 +187,7 @@ mod tests {
     #[test]
     fn an_answer_names_the_requests_with_a_user_and_replaces_what_was_there() {
         let endpoints = Endpoints {
+            gateways: String::new(),
             primary: at("10.0.0.1", 6379),
             replicas: String::new(),
             sentinels: at("fd00::1", 26379),

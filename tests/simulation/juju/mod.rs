@@ -208,6 +208,8 @@ pub struct Juju {
     pub lease_silent_since: Option<Millis>,
     /// An option that a server reads only at start.
     pub option: u64,
+    /// Option `durable-writes`, once there are gateways.
+    pub durable: Option<bool>,
     /// Version of the configuration. It rises with each change.
     pub config_version: u64,
     /// Number of the next unit.
@@ -235,6 +237,7 @@ impl Juju {
             election_at: None,
             lease_silent_since: None,
             option: 0,
+            durable: None,
             config_version: 1,
             next: 0,
         }

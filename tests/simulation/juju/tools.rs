@@ -121,6 +121,10 @@ pub fn run(
         "is-leader" => json!(world.juju.is_leader(me)),
         "config-get" => {
             let mut config = json!({"databases": 16 + world.juju.option});
+            if let Some(on) = world.juju.durable {
+                config["gateway-port"] = json!(testkit::gateway::PORT);
+                config["durable-writes"] = json!(on);
+            }
             if world.juju.chosen.is_some() {
                 config["system-users"] = json!(CHOSEN);
             }

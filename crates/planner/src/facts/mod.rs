@@ -51,6 +51,8 @@ static NO_UNIT: Unit = Unit {
             node: None,
             zone: None,
         },
+        gateway: None,
+        settled: None,
     },
     dying: false,
 };

@@ -233,6 +233,9 @@ fn stop_server(seen: &Observation, remaining: &[UnitName]) -> Plan {
         return Plan::Poll(Reason::Loading(progress));
     }
     if server.role == Role::Primary {
+        if primary.is_some() && seen.is_elected() {
+            return Plan::Poll(Reason::FailingOver);
+        }
         if let Some(host) = primary.and_then(|primary| seen.host_of(&primary)) {
             return member::step_down(host);
         }
@@ -245,6 +248,9 @@ fn stop_server(seen: &Observation, remaining: &[UnitName]) -> Plan {
             leaving: true,
         };
         return Plan::act(vec![step], "the primary leaves");
+    }
+    if seen.is_voter(&seen.me) {
+        return Plan::Poll(Reason::StillVoter);
     }
     if primary.is_none()
         && let Some(plan) =

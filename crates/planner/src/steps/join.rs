@@ -51,6 +51,9 @@ pub(super) fn plan(seen: &Observation, server: &Server) -> Plan {
         }
         return locking::acquire_lease(seen).unwrap_or(Plan::Poll(Reason::NoPrimary));
     };
+    if *of != host && seen.is_elected() {
+        return member::await_elector(seen, &primary);
+    }
     if *of != host {
         return Plan::act(vec![Step::Follow { primary: host }], "the primary changed");
     }

@@ -81,6 +81,10 @@ pub(super) fn plan_succession(seen: &Observation, succession: Succession) -> Pla
 fn follow(seen: &Observation, server: &Server, primary: &UnitName) -> Option<Plan> {
     let host = seen.host_of(primary).filter(|_| *primary != seen.me)?;
     match &server.role {
+        Role::Primary if seen.is_elected() => Some(Plan::Poll(Reason::FailingOver)),
+        Role::Replica { of, .. } if of != host && seen.is_elected() => {
+            Some(await_elector(seen, primary))
+        }
         Role::Primary => Some(step_down(host)),
         Role::Replica { of, .. } if of != host => {
             let step = Step::Follow {
@@ -97,6 +101,19 @@ fn follow(seen: &Observation, server: &Server, primary: &UnitName) -> Option<Pla
         }
         Role::Replica { .. } => None,
     }
+}
+
+/// Plans the wait until the elector makes this server follow `primary`. It may need to hear from other units first.
+pub(super) fn await_elector(seen: &Observation, primary: &UnitName) -> Plan {
+    Plan::Poll(match seen.local.term_record {
+        Some(_) => Reason::Syncing {
+            from: primary.to_string(),
+            progress: None,
+        },
+        None => Reason::Degraded(
+            "durable writes: this unit needs an answer from every member".to_owned(),
+        ),
+    })
 }
 
 /// Plans how a stale primary becomes a replica. It may have accepted writes that exist nowhere else, so its data is

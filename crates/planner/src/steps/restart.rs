@@ -150,9 +150,15 @@ fn restart_server(seen: &Observation, server: &Server) -> Plan {
     let mut steps = vec![
         Step::StopServer,
         Step::StartServer {
-            follow: host.map(str::to_owned),
+            follow: host
+                .or(seen.is_elected().then_some(&seen.local.address))
+                .map(str::to_owned),
             min_replicas: seen.settings.fence(seen.members().len()),
-            load: host.map_or(Load::Latest, |_| Load::Snapshot),
+            load: if host.is_some() || seen.is_elected() {
+                Load::Snapshot
+            } else {
+                Load::Latest
+            },
         },
     ];
     // If Sentinel has to restart too, keep the lock until the server is in sync again.

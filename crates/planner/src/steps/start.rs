@@ -181,7 +181,9 @@ fn files_to_load(seen: &Observation) -> Load {
     let primary = seen.primary().and_then(|primary| seen.server(&primary));
     let others_suffice = primary.is_some_and(|primary| fence::good_replicas(primary) >= needed);
     // While an option is invalid, nothing would switch the append-only file on again.
-    if has_large_log && others_suffice && seen.settings.problems.is_empty() {
+    let can_skip = seen.settings.problems.is_empty();
+    // An election may need these files before the copy is complete.
+    if has_large_log && others_suffice && can_skip && !seen.is_elected() {
         Load::Nothing
     } else {
         Load::Latest
@@ -209,6 +211,13 @@ pub(super) fn load_skipped_files(seen: &Observation, server: &Server) -> Option<
 fn may_lose_data(seen: &Observation, host: &str, position: &Position) -> bool {
     let primary = seen.unit_at(host);
     let covered = primary.is_some_and(|unit| seen.covers(unit, position));
+    // An elector starts it detached. Only a crash among several units can have left writes that the next primary lacks.
+    if seen.is_elected()
+        && host == seen.local.address
+        && (position.clean || seen.other_members().is_empty())
+    {
+        return false;
+    }
     if position.primary {
         return !(position.clean && covered);
     }

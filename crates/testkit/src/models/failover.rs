@@ -277,7 +277,7 @@ impl Cluster {
                 let frozen = self.at[to].filter(|at| {
                     self.net.open(host, *at) && self.hosts[*at].server.frozen_at.is_some()
                 });
-                if let Some(at) = frozen {
+                if let Some(at) = frozen.filter(|at| self.obeys_sentinel(*at)) {
                     self.hosts[at].server.queued.push(Queued::ReplicaOf(of));
                 }
             }
@@ -285,10 +285,18 @@ impl Cluster {
         }
     }
 
+    /// Returns whether Sentinel has the right to change the role of a server. Without a file of users it has all.
+    fn obeys_sentinel(&self, at: Host) -> bool {
+        let mut users = self.hosts[at].server.users.all();
+        let found =
+            users.find(|(name, _)| *name == valkey::InternalUser::CharmedSentinelValkey.name());
+        found.is_none_or(|(_, rules)| rules.contains("+slaveof"))
+    }
+
     /// A server does what a Sentinel tells it, unless it loads or fails over by itself.
     pub(super) fn send_replica_of(&mut self, at: Host, of: Option<Addr>) -> bool {
         let server = &self.hosts[at].server;
-        if server.is_loading() || server.failover.is_some() {
+        if server.is_loading() || server.failover.is_some() || !self.obeys_sentinel(at) {
             return true;
         }
         match of {

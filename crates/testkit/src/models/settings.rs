@@ -5,7 +5,11 @@ use valkey::Password;
 /// Settings that the charm asks for or changes, with what Valkey 8.0.1 has by default.
 ///
 /// Those that the models live by are kept where they matter: see [`super::server::Server`].
-const DEFAULTS: [(&str, &str); 23] = [
+const DEFAULTS: [(&str, &str); 27] = [
+    ("appendfsync", "everysec"),
+    ("cluster-announce-hostname", ""),
+    ("cluster-announce-human-nodename", ""),
+    ("no-appendfsync-on-rewrite", "no"),
     ("aof-timestamp-enabled", "no"),
     ("busy-reply-threshold", "5000"),
     ("client-output-buffer-limit", "slave 268435456 67108864 60"),

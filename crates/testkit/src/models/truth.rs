@@ -198,6 +198,27 @@ impl Cluster {
         server.process.is_some() && server.is_primary()
     }
 
+    /// Returns whether the server of `name` runs and has a write in its memory.
+    pub fn remembers(&self, name: &str, write: WriteId) -> bool {
+        let server = &self.hosts[self.host(name)].server;
+        server.process.is_some()
+            && !server.is_loading()
+            && self.histories.contains(server.data, write)
+    }
+
+    /// Returns whether the server of `name` is a primary, or a replica that receives the writes of one.
+    pub fn is_current(&self, name: &str) -> bool {
+        let host = self.host(name);
+        let feeds = |server: &super::server::Server| {
+            let mut attached = server.attached.iter();
+            server.process.is_some()
+                && server.is_primary()
+                && attached.any(|it| it.host == host && it.online && it.flows)
+        };
+        self.is_primary(name)
+            || self.hosts[host].server.link_up() && self.hosts.iter().any(|it| feeds(&it.server))
+    }
+
     /// Returns each host whose server runs as a primary.
     pub fn primaries(&self) -> Vec<&str> {
         self.each_primary().collect()

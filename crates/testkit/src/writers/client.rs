@@ -42,6 +42,8 @@ pub enum Kind {
     Stays,
     /// Does the same with this address only, for example that of a load balancer.
     Knows(SocketAddr),
+    /// Connects to the gateway of any unit, and to that of the next one after each failure.
+    Gateway,
     /// Keeps this server, and its connection even if the server is silent.
     Insists(IpAddr),
 }
@@ -185,6 +187,10 @@ impl Client {
         let server = |address| SocketAddr::new(address, SERVER_PORT);
         let (address, patience) = match self.kind {
             Kind::Knows(address) => (address, PATIENCE),
+            Kind::Gateway => (
+                SocketAddr::new(access.units(turn)?[0], crate::gateway::PORT),
+                PATIENCE,
+            ),
             Kind::Insists(address) => (server(address), STUBBORN),
             Kind::Polls => (server(access.units(turn)?[0]), PATIENCE),
             Kind::FollowsSentinel | Kind::Confirms | Kind::Stays => {
@@ -201,7 +207,7 @@ impl Client {
             return Err(io::Error::other("told to stop"));
         }
         let mut wire = Wire::over(stream, "charmed-operator", &access.server_password, ASKING)?;
-        let checks_role = !matches!(self.kind, Kind::Knows(_) | Kind::Insists(_));
+        let checks_role = !matches!(self.kind, Kind::Knows(_) | Kind::Gateway | Kind::Insists(_));
         if checks_role && !wire.is_primary()? {
             return Err(io::Error::other(format!("{address} is not the primary")));
         }

@@ -10,8 +10,8 @@ use serde_json::{Map, Value};
 
 use crate::limits::{
     DETECTION_DEFAULT, DETECTION_MAX, DETECTION_MIN, FENCING_LAG_MAX, FENCING_MARGIN,
-    MEMORY_LIMIT_MIN_BYTES, REPL_BACKLOG_MIN_BYTES, SENTINEL_PORT, SENTINEL_TLS_PORT, SERVER_PORT,
-    SERVER_TLS_PORT,
+    MEMORY_LIMIT_MIN_BYTES, METRICS_PORT, REPL_BACKLOG_MIN_BYTES, SENTINEL_PORT, SENTINEL_TLS_PORT,
+    SERVER_PORT, SERVER_TLS_PORT,
 };
 
 /// The ports of servers and Sentinels.
@@ -66,6 +66,10 @@ pub struct Options {
     pub health_port: Option<u16>,
     /// Port on which each unit serves metrics, also without a relation.
     pub metrics_port: Option<u16>,
+    /// Port of each unit's gateway, if there is one. The next port is for clients with TLS.
+    pub gateway_port: Option<u16>,
+    /// Whether the gateways hold each reply until a majority of the units has what it reflects.
+    pub durable_writes: bool,
     /// Whether clients can connect with TLS.
     pub tls: bool,
     /// Whether everybody may use the servers while an application is related that sends no password.
@@ -95,6 +99,8 @@ impl Default for Options {
             log_level: LogLevel::Notice,
             health_port: None,
             metrics_port: None,
+            gateway_port: None,
+            durable_writes: false,
             tls: false,
             access_without_password: false,
             peer_tls: false,
@@ -129,6 +135,18 @@ impl Options {
                 expected: "expected another port than health-port".to_owned(),
             });
         }
+        let gateway_port = read.gateway_port([health_port, metrics_port.or(Some(METRICS_PORT))])?;
+        let durable_writes = read
+            .flag("durable-writes")?
+            .unwrap_or(defaults.durable_writes);
+        if durable_writes && gateway_port.is_none() {
+            return Err(InvalidOption {
+                name: "durable-writes",
+                value: "true".to_owned(),
+                expected: "set gateway-port too, because only the gateway makes writes durable"
+                    .to_owned(),
+            });
+        }
         let persistence = read.persistence()?;
         Ok(Self {
             max_memory: read.text("maxmemory")?.unwrap_or(defaults.max_memory),
@@ -156,6 +174,8 @@ impl Options {
             log_level: read.text("log-level")?.unwrap_or(defaults.log_level),
             health_port,
             metrics_port,
+            gateway_port,
+            durable_writes,
             tls: read.flag("tls")?.unwrap_or(defaults.tls),
             access_without_password: read
                 .flag("access-without-password")?
@@ -329,6 +349,23 @@ impl Config<'_> {
             });
         }
         Ok(Some(port))
+    }
+
+    /// Returns the first of the gateway's two ports, which must not be among those that are `taken`.
+    fn gateway_port(&self, taken: [Option<u16>; 2]) -> Result<Option<u16>, InvalidOption> {
+        let name = "gateway-port";
+        let Some(port) = self.other_port(name)? else {
+            return Ok(None);
+        };
+        let is_free = |port: u16| !PORTS.contains(&port) && !taken.contains(&Some(port));
+        if is_free(port) && port.checked_add(1).is_some_and(is_free) {
+            return Ok(Some(port));
+        }
+        Err(InvalidOption {
+            name,
+            value: port.to_string(),
+            expected: "the gateway needs this port and the next one; expected two that Valkey, health-port and the metrics do not use".to_owned(),
+        })
     }
 }
 
@@ -540,6 +577,10 @@ mod tests {
             ("log-level", json!(7)),
             ("metrics-port", json!(26379)),
             ("health-port", json!(80)),
+            ("gateway-port", json!(6378)),
+            ("gateway-port", json!(9120)),
+            ("gateway-port", json!(65535)),
+            ("durable-writes", json!(true)),
             ("health-port", json!(6379)),
             ("health-port", json!(65536)),
         ] {

@@ -527,6 +527,8 @@ mod tests {
         let mut other = settings();
         // Without `..`, so that a new option has to appear here.
         other.options = Options {
+            gateway_port: Some(3),
+            durable_writes: true,
             further: super::super::FurtherSettings::read("save 5 5").unwrap(),
             tls_only: false,
             write_fence: false,

@@ -51,6 +51,27 @@ pub fn server_users(current: &Credentials, previous: Option<&Credentials>) -> St
     render(SERVER, current, previous)
 }
 
+/// The rights with which Sentinel changes the role of a server.
+const ROLE_RIGHTS: &str = " +slaveof +replicaof +failover";
+
+/// Returns the result of [`server_users`] for a server whose role Sentinel must not change.
+#[must_use]
+pub fn without_role_rights(file: &str) -> String {
+    file.replacen(ROLE_RIGHTS, "", 1)
+}
+
+/// Returns whether Sentinel may change the role of a server that lists these `users`.
+#[must_use]
+pub fn has_role_rights(users: &str) -> bool {
+    let of_sentinel = |line: &&str| user_in(line) == InternalUser::CharmedSentinelValkey.name();
+    let mut rights = users
+        .lines()
+        .filter(of_sentinel)
+        .flat_map(str::split_ascii_whitespace);
+    rights
+        .any(|right| right == "+@all" || ROLE_RIGHTS.split_ascii_whitespace().any(|it| it == right))
+}
+
 /// Returns the ACL file with which a server loads its append-only file: `default` may do everything, and is disabled.
 ///
 /// The server replays transactions, and the writes of scripts, with the rights of `default`. It drops what that user may

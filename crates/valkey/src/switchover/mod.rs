@@ -17,6 +17,7 @@ mod acknowledgement;
 mod adoption;
 mod brake;
 mod checks;
+mod election;
 mod promotion;
 mod record;
 mod sentinels;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use tokio::time::Instant;
 
+pub use election::{proclaim, switch_over_by_election};
 pub use record::{
     Phases, SwitchoverError, SwitchoverPath, SwitchoverPlan, SwitchoverRecord, Tally,
 };

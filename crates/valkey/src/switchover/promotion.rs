@@ -242,6 +242,39 @@ async fn promote_by_pausing_writes(
     to: &ServerClient,
     acks: &mut AckRequester,
 ) -> Result<Promoted, String> {
+    let start = Instant::now();
+    let paused = pause_until_in_sync(plan, from, to, acks).await?;
+    if let Err(err) = to.replicaof(None).await
+        && !is_primary(to).await
+    {
+        return Err(err.to_string());
+    }
+    let pause = start.elapsed();
+    // There is no way back from here. The old primary pauses writes until it is a replica.
+    let mut demoted = from.replicaof(Some(&plan.to)).await;
+    while demoted.is_err() && start.elapsed() < plan.pause_limit {
+        tokio::time::sleep(SWITCHOVER_POLL).await;
+        demoted = from.replicaof(Some(&plan.to)).await;
+    }
+    if let Err(err) = &demoted {
+        tracing::error!(server = %plan.from, error = %err, "Cannot demote the old primary");
+    }
+    Ok(Promoted {
+        path: SwitchoverPath::PauseAndReplicaof,
+        fallback_reason: None,
+        old_offset: Some(paused.offset),
+        pause,
+        demoted: demoted.is_ok(),
+    })
+}
+
+/// Pauses writes, and waits until the target has them all. Returns the state of the paused primary.
+pub(super) async fn pause_until_in_sync(
+    plan: &SwitchoverPlan,
+    from: &ServerClient,
+    to: &ServerClient,
+    acks: &mut AckRequester,
+) -> Result<ServerInfo, String> {
     let text = |err: ValkeyError| err.to_string();
     let start = Instant::now();
     from.client_pause_write(plan.pause_limit)
@@ -267,28 +300,7 @@ async fn promote_by_pausing_writes(
         }
         tokio::time::sleep(SWITCHOVER_POLL).await;
     }
-    if let Err(err) = to.replicaof(None).await
-        && !is_primary(to).await
-    {
-        return Err(err.to_string());
-    }
-    let pause = start.elapsed();
-    // There is no way back from here. The old primary pauses writes until it is a replica.
-    let mut demoted = from.replicaof(Some(&plan.to)).await;
-    while demoted.is_err() && start.elapsed() < plan.pause_limit {
-        tokio::time::sleep(SWITCHOVER_POLL).await;
-        demoted = from.replicaof(Some(&plan.to)).await;
-    }
-    if let Err(err) = &demoted {
-        tracing::error!(server = %plan.from, error = %err, "Cannot demote the old primary");
-    }
-    Ok(Promoted {
-        path: SwitchoverPath::PauseAndReplicaof,
-        fallback_reason: None,
-        old_offset: Some(paused.offset),
-        pause,
-        demoted: demoted.is_ok(),
-    })
+    Ok(paused)
 }
 
 /// Returns whether the target has all data of the paused primary, in the same history.

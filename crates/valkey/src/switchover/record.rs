@@ -63,6 +63,8 @@ pub enum SwitchoverPath {
     PauseAndReplicaof,
     /// The old primary was down, and the best replica was promoted.
     Promotion,
+    /// With durable writes: the old primary was detached, and the units elected the target.
+    Election,
 }
 
 /// Votes and notifications of the Sentinels.

@@ -181,7 +181,7 @@ impl PebbleWorkload {
     /// [`WorkloadError::File`] if a file cannot be used.
     pub fn new_service_logs(&self) -> Result<Vec<LogEntry>, WorkloadError> {
         let mut said = Vec::new();
-        for service in [Service::Watch, Service::Backup] {
+        for service in [Service::Watch, Service::Backup, Service::Gateway] {
             let text = logs::unread(&self.layout().log(service))?;
             said.extend(text.lines().filter_map(LogEntry::of_file));
         }

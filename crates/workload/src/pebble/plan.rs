@@ -16,7 +16,7 @@ use crate::{Launch, Service};
 pub(super) fn layer(service: Service, launch: &Launch, mark: &Path) -> Result<Layer, PebbleError> {
     let stop_limit = match service {
         Service::Server => SERVER_STOP_LIMIT + STOP_MARGIN,
-        Service::Sentinel | Service::Watch | Service::Backup => SMALL_STOP_LIMIT,
+        Service::Sentinel | Service::Watch | Service::Backup | Service::Gateway => SMALL_STOP_LIMIT,
     };
     let summary = format!("{service}, started and stopped by the charm");
     let spec = ServiceSpec {

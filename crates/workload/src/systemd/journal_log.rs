@@ -74,8 +74,13 @@ pub(super) async fn since_last(names: &Names) -> Result<Vec<LogEntry>, WorkloadE
         std::fs::create_dir_all(place)
             .map_err(WorkloadError::file("create the directory", place))?;
     }
-    let [server, watch, backup] = [Service::Server, Service::Watch, Service::Backup]
-        .map(|it| format!("--unit={}", names.service(it)));
+    let [server, watch, backup, gateway] = [
+        Service::Server,
+        Service::Watch,
+        Service::Backup,
+        Service::Gateway,
+    ]
+    .map(|it| format!("--unit={}", names.service(it)));
     let read_on = format!("--cursor-file={}", cursor.display());
     let lines = format!("--lines={JOURNAL_LINES_MAX}");
     let arguments = [
@@ -88,6 +93,7 @@ pub(super) async fn since_last(names: &Names) -> Result<Vec<LogEntry>, WorkloadE
         &server,
         &watch,
         &backup,
+        &gateway,
         PROGRAM,
     ];
     match journalctl(&arguments).await {

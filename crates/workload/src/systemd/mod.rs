@@ -161,9 +161,11 @@ impl SystemdWorkload {
         let build = self.server().await.ok().and_then(|binary| binary.build);
         let readiness = match service {
             Service::Server if build.is_some_and(|build| build.notifies) => Readiness::Notify,
-            Service::Server | Service::Sentinel | Service::Watch | Service::Backup => {
-                Readiness::Exec
-            }
+            Service::Server
+            | Service::Sentinel
+            | Service::Watch
+            | Service::Backup
+            | Service::Gateway => Readiness::Exec,
         };
         let unit = UnitFile {
             names: &self.names,

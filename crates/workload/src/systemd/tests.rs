@@ -80,7 +80,7 @@ fn unit(service: Service, storage: &str, agent: &str) -> String {
             "/usr/bin/valkey-server",
             [layout.sentinel_config(), "--sentinel".into()],
         ),
-        Service::Watch | Service::Backup => {
+        Service::Watch | Service::Backup | Service::Gateway => {
             let mut watch = Launch::new(&operator, ["watch", "--file", "/x y/100%/$HOME"]);
             let path = ("PATH".to_owned(), "/usr/bin:/opt/\"odd\"".to_owned());
             watch.environment.push(path);
@@ -96,7 +96,9 @@ fn unit(service: Service, storage: &str, agent: &str) -> String {
         graceful_shutdown: (service == Service::Server).then_some(&graceful_shutdown),
         readiness: match service {
             Service::Server => Readiness::Notify,
-            Service::Sentinel | Service::Watch | Service::Backup => Readiness::Exec,
+            Service::Sentinel | Service::Watch | Service::Backup | Service::Gateway => {
+                Readiness::Exec
+            }
         },
     }
     .render()

@@ -63,6 +63,7 @@ impl UnitFile<'_> {
             Service::Sentinel => "Valkey Sentinel",
             Service::Watch => "Watcher of the Valkey charm",
             Service::Backup => "Backups of the Valkey charm",
+            Service::Gateway => "Gateway of the Valkey charm",
         };
         text.line(format_args!(
             "# Written by the charm of unit {unit}, and written again when it differs."
@@ -81,6 +82,11 @@ impl UnitFile<'_> {
             // would also start it for a unit that is just joining, whose server is not a member yet.
             let sentinel = self.names.service(Service::Sentinel);
             text.line(format_args!("After={sentinel}"));
+        }
+        if self.service == Service::Gateway {
+            // At a shutdown it ends after the server, whose switchover may need its vote.
+            let server = self.names.service(Service::Server);
+            text.line(format_args!("Before={server}"));
         }
         // Retry forever, with a pause: an address or a disk can appear late, and no administrator may be there.
         text.line("StartLimitIntervalSec=0");
@@ -175,6 +181,14 @@ impl UnitFile<'_> {
                 // The service reports it if the kernel kills its throw-away server.
                 text.line("OOMPolicy=continue");
             }
+            Service::Gateway => {
+                text.line(format_args!(
+                    "TimeoutStopSec={}",
+                    SMALL_STOP_LIMIT.as_secs()
+                ));
+                text.line("Restart=always");
+                text.line("OOMScoreAdjust=-900");
+            }
         }
         text.line(format_args!(
             "RestartSec={}",
@@ -193,7 +207,9 @@ impl UnitFile<'_> {
         // A core dump would contain data and passwords.
         text.line("LimitCORE=0");
         match self.service {
-            Service::Server => text.line(format_args!("LimitNOFILE={OPEN_FILES_MAX}")),
+            Service::Server | Service::Gateway => {
+                text.line(format_args!("LimitNOFILE={OPEN_FILES_MAX}"));
+            }
             Service::Sentinel => {
                 text.line(format_args!("LimitNOFILE={OPEN_FILES_MAX}"));
                 text.line(format_args!("MemoryMax={SENTINEL_MEMORY_MAX_BYTES}"));
@@ -210,6 +226,8 @@ impl UnitFile<'_> {
             Service::Server | Service::Sentinel => "CapabilityBoundingSet=",
             // The watcher links files of the server's user, and kills a server that does not respond.
             Service::Watch => "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_FOWNER CAP_KILL",
+            // It keeps its record next to the data.
+            Service::Gateway => "CapabilityBoundingSet=CAP_DAC_OVERRIDE",
             // It reads the server's files, and starts a throw-away server as the server's user.
             Service::Backup => {
                 "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_CHOWN CAP_SETUID CAP_SETGID"
@@ -270,7 +288,7 @@ impl UnitFile<'_> {
         match self.service {
             Service::Server => self.layout.data(),
             Service::Sentinel => self.layout.sentinel(),
-            Service::Watch | Service::Backup => self.layout.run().to_owned(),
+            Service::Watch | Service::Backup | Service::Gateway => self.layout.run().to_owned(),
         }
     }
 
@@ -281,7 +299,7 @@ impl UnitFile<'_> {
             Service::Server => vec![self.layout.data(), self.layout.config()],
             Service::Sentinel => vec![self.layout.sentinel()],
             // The watcher records the replication position next to the data.
-            Service::Watch | Service::Backup => vec![
+            Service::Watch | Service::Backup | Service::Gateway => vec![
                 self.layout.run().to_owned(),
                 self.layout.storage().to_owned(),
             ],

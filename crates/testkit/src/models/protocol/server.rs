@@ -1,7 +1,7 @@
 //! What a valkey-server replies.
 
 use redis::Value;
-use valkey::limits::{HEARTBEAT_CHANNEL, SERVER_PORT};
+use valkey::limits::{BARRIER_CHANNEL, HEARTBEAT_CHANNEL, SERVER_PORT};
 
 use super::super::api::{FailoverState, Failure, Reply, ServerCommand};
 use super::super::cluster::Cluster;
@@ -46,6 +46,7 @@ impl Cluster {
                 let _ = self.order(host, &ServerCommand::GetAck);
                 Value::Nil
             }
+            [b"ROLE"] => self.role(host),
             [b"SHUTDOWN", how] => return self.end(host, *how == b"SAVE"),
             _ if server.is_loading() => refusal(&Failure::Loading),
             [b"PING"] => return self.order(host, &ServerCommand::Ping),
@@ -55,7 +56,10 @@ impl Cluster {
                 return self.lease_script(host, script, arguments);
             }
             [b"PUBLISH", channel, text] if *channel == HEARTBEAT_CHANNEL.as_bytes() => {
-                return self.heartbeat(host, text_in(text));
+                return self.publish_message(host, Some(text_in(text)));
+            }
+            [b"SPUBLISH", channel, _] if *channel == BARRIER_CHANNEL.as_bytes() => {
+                return self.publish_message(host, None);
             }
             [b"WAIT", replicas, limit] => {
                 return self.wait_for_replicas(host, number(replicas), number(limit), wait);
@@ -166,8 +170,24 @@ impl Cluster {
         Outcome::Reply(value)
     }
 
-    /// Publishes a heartbeat. Only replicas that are in touch hear it, and they do at once.
-    fn heartbeat(&mut self, host: Host, text: &str) -> Outcome {
+    /// Writes `ROLE`, as far as the gateway reads it.
+    fn role(&self, host: Host) -> Value {
+        let server = &self.hosts[host].server;
+        let offset = Value::Int(server.data.offset.try_into().unwrap_or(i64::MAX));
+        Value::Array(match &server.follow {
+            None => vec![bulk("master"), offset, Value::Array(Vec::new())],
+            Some(follow) => vec![
+                bulk("slave"),
+                bulk(&self.names[follow.of]),
+                Value::Int(SERVER_PORT.into()),
+                bulk("connected"),
+                offset,
+            ],
+        })
+    }
+
+    /// Publishes a marker, or a heartbeat with its text. Only replicas that are in touch hear that, and they do at once.
+    fn publish_message(&mut self, host: Host, heartbeat: Option<&str>) -> Outcome {
         let server = &self.hosts[host].server;
         if server.paused_until > self.now || server.failover.is_some() {
             return Outcome::Waits;
@@ -176,7 +196,11 @@ impl Cluster {
             self.append(host, HEARTBEAT_BYTES, Event::Filler);
             for index in 0..self.hosts[host].server.attached.len() {
                 let replica = &self.hosts[host].server.attached[index];
-                if replica.online && replica.flows && replica.stream_from <= self.now {
+                if let Some(text) = heartbeat
+                    && replica.online
+                    && replica.flows
+                    && replica.stream_from <= self.now
+                {
                     let to = replica.host;
                     let (count, last) = &mut self.hosts[to].server.heartbeat;
                     *count += 1;

@@ -1,0 +1,118 @@
+//! Starts, configures and stops the gateway, and tells all gateways of a switchover.
+
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info};
+
+use crate::{
+    data::{
+        gateway_files::{GatewayFile, GatewayState, read},
+        terms,
+    },
+    unit::{
+        connections::server_client,
+        context::{Context, PRIVATE},
+        limits::{GATEWAY_DRAIN_LIMIT, GATEWAY_REVISION},
+    },
+};
+use planner::{
+    UnitName,
+    durable::{Phase, Request},
+};
+use valkey::{
+    Credentials, ServerClient,
+    durable::REQUEST,
+    limits::SWITCHOVER_POLL,
+    switchover::{self, SwitchoverError, SwitchoverPlan, SwitchoverRecord},
+};
+use workload::{Backend as _, Service, Stop, Workload, limits::SMALL_STOP_LIMIT, machine};
+
+use super::processes::{record_units, start_charm_service};
+
+/// Gives the gateway its configuration, and starts it unless it runs. A running one is only restarted if it must be.
+pub(crate) async fn keep(
+    ctx: &Context,
+    workload: &Workload,
+    file: &GatewayFile,
+) -> anyhow::Result<()> {
+    let layout = workload.layout();
+    let before: Option<GatewayFile> = read(&layout.gateway_file()).await;
+    let state: Option<GatewayState> = read(&layout.gateway_state()).await;
+    let has_moved = before
+        .as_ref()
+        .is_some_and(|it| (&it.address, &it.storage) != (&file.address, &file.storage));
+    if has_moved || state.is_some_and(|it| it.revision != GATEWAY_REVISION) {
+        info!("Restarting the gateway for another address, storage or program");
+        stop(ctx).await?;
+    } else if before.as_ref() == Some(file) && workload.status(Service::Gateway).await?.is_running()
+    {
+        return Ok(());
+    }
+    record_units(ctx).await?;
+    workload
+        .write(&layout.gateway_file(), &serde_json::to_vec(file)?, PRIVATE)
+        .await?;
+    start_charm_service(workload, Service::Gateway).await
+}
+
+/// Stops the gateway and deletes its files, if it has any.
+pub(crate) async fn stop(ctx: &Context) -> anyhow::Result<()> {
+    let Some(workload) = &ctx.workload else {
+        return Ok(());
+    };
+    let layout = workload.layout();
+    if workload.read(&layout.gateway_file()).await?.is_some() {
+        workload
+            .stop(Service::Gateway, Stop::surely(SMALL_STOP_LIMIT))
+            .await?;
+        workload.remove(&layout.gateway_state()).await?;
+        workload.remove(&layout.gateway_file()).await?;
+    }
+    Ok(())
+}
+
+/// Switches over to `target` by an election, after the gateways have let their last replies through.
+pub(super) async fn switch_over(
+    plan: &SwitchoverPlan,
+    target: &UnitName,
+    credentials: &Credentials,
+) -> Result<SwitchoverRecord, SwitchoverError> {
+    let id = u64::try_from(machine::unix_time().as_millis()).unwrap_or(0);
+    let prepare = async |primary: &ServerClient, replicas: &[&ServerClient]| {
+        for phase in [Phase::Ready, Phase::Drain] {
+            let request = Request {
+                phase,
+                target: target.number(),
+                id,
+            }
+            .to_string();
+            if primary.config_set(&[(REQUEST, &request)]).await.is_err() {
+                return;
+            }
+            let servers = replicas.iter().chain([&primary]);
+            let done = join_all(servers.map(|it| fulfilled(it, &request)));
+            if timeout(GATEWAY_DRAIN_LIMIT, done).await.is_err() {
+                debug!(request, "Not all gateways have followed the switchover");
+            }
+        }
+    };
+    let result = switchover::switch_over_by_election(plan, credentials, prepare).await;
+    // The gateways ignore it after some seconds anyway.
+    if let Ok(old) = server_client(plan.from.host(), credentials).await
+        && let Err(error) = old.config_set(&[(REQUEST, "")]).await
+    {
+        debug!(%error, "Cannot withdraw the request of a switchover");
+    }
+    result
+}
+
+/// Waits until the gateway next to `server` has fulfilled `request`, or the server fails.
+async fn fulfilled(server: &ServerClient, request: &str) {
+    while let Ok(report) = server.report(&["replication"]).await {
+        let statement = terms::decode(&report.statement);
+        if statement.is_none_or(|it| it.fulfilled.as_deref() == Some(request)) {
+            return;
+        }
+        sleep(SWITCHOVER_POLL).await;
+    }
+}
