@@ -488,10 +488,13 @@ fn no_order_of_events_loses_a_released_write() {
     let large = [
         rule(3, 3, 3, [2, 1, 0]),
         rule(3, 3, 2, [1, 1, 2]),
-        rule(3, 5, 2, [0, 0, 2]),
-        rule(3, 5, 1, [1, 1, 2]),
-        rule(5, 5, 2, [1, 1, 0]),
-        rule(5, 5, 1, [1, 1, 2]),
+        rule(3, 4, 2, [0, 0, 2]),
+        rule(3, 4, 1, [1, 1, 2]),
+        rule(3, 5, 1, [0, 0, 2]),
+        rule(5, 5, 2, [1, 0, 0]),
+        rule(5, 5, 2, [0, 0, 1]),
+        rule(5, 5, 1, [1, 1, 1]),
+        rule(5, 5, 1, [1, 0, 2]),
     ];
     let is_large = std::env::var("DURABLE_MODEL").is_ok_and(|it| it == "large");
     for rule in if is_large { &large[..] } else { &small } {
