@@ -138,7 +138,14 @@ impl Observation {
                 let recorded = self
                     .units
                     .get(&unit)
-                    .and_then(|known| known.data.position.clone());
+                    .and_then(|known| known.data.position.clone())
+                    .map(|mut position| {
+                        // A replica that has kept running knows better than its last hook did.
+                        if position.history == server.history {
+                            position.offset = position.offset.max(server.offset);
+                        }
+                        position
+                    });
                 Some((unit, server.priority > 0, recorded, server.offset))
             })
             .max_by(|one, other| {
