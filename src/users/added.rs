@@ -22,7 +22,7 @@ use valkey::{
 };
 use workload::{Backend as _, Workload};
 
-use super::server_file;
+use super::{grant, server_file};
 
 /// Content of the marker file on a unit that was the primary.
 const WAS_PRIMARY: &[u8] = b"yes";
@@ -91,6 +91,10 @@ async fn adopt_added_users(
     // The first line is that of `default`.
     let changes_default = kept.lines().next() != file.lines().next();
     for name in server_file::users_to_delete(ctx, &file, &own).await {
+        // This unit may have given it to all in a hook that failed. No change of a databag wakes the others then.
+        if seen.leader && is_client_user(name) && !file.lines().any(|it| user_in(it) == name) {
+            grant::take_from_others(ctx, seen, name).await;
+        }
         server.delete_user(name).await?;
         info!(user = name, "Deleted a user that no program needs any more");
     }

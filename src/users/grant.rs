@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use futures::future::join_all;
+use tracing::warn;
 
 use crate::unit::{
     connections::{sentinel_client, server_client, within_limit},
@@ -55,4 +56,28 @@ pub(crate) async fn give_to_all(
         given.with_context(|| format!("{unit} does not take the user yet"))?;
     }
     Ok(())
+}
+
+/// Deletes a user on the other members that answer. Each also does that in its next hook, so a failure is only logged.
+pub(crate) async fn take_from_others(ctx: &Context, seen: &Observation, name: &str) {
+    let mut members = seen.members();
+    members.retain(|unit| *unit != seen.me && seen.server(unit).is_some());
+    let taken = members.iter().map(|unit| {
+        within_limit(false, async move {
+            let host = seen.host_of(unit).context("it has no address")?;
+            let credentials = ctx.require_credentials()?;
+            let server = server_client(host, credentials).await?;
+            server.delete_user(name).await?;
+            if seen.sentinel(unit).is_some() {
+                let sentinel = sentinel_client(host, credentials).await?;
+                sentinel.delete_user(name).await?;
+            }
+            anyhow::Ok(())
+        })
+    });
+    for (unit, taken) in members.iter().zip(join_all(taken).await) {
+        if let Err(error) = taken {
+            warn!(%unit, user = name, error = format!("{error:#}"), "Cannot delete a user yet");
+        }
+    }
 }

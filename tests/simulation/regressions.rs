@@ -875,3 +875,35 @@ fn a_unit_that_is_cut_off_during_a_removal_starts_no_second_primary() {
          30000 kill-server 2",
     );
 }
+
+/// Its link was down, so its record was as old as that of a replica that had been off for ten seconds.
+#[test]
+fn a_replica_that_kept_running_is_compared_by_its_offset() {
+    holds(
+        "seed=365 units=3 juju=3.6 mib=0
+         0 durable-writes true
+         80000 reboot 1 22000
+         90000 lose-disk 0 5000
+         90000 durable-writes false",
+    );
+}
+
+/// The new leader had not heard of the end of the relation. It gave the servers a user again, and Juju refused its hook.
+#[test]
+fn a_user_of_a_failed_hook_ends_on_all_units() {
+    holds(
+        "seed=470 units=3 juju=4.0 mib=0
+         0 durable-writes true
+         12705 relate 1
+         20405 lose-answer 1 83
+         21555 relate 2
+         21624 cut-one-way 2 1 46417
+         22674 reboot 2 35541
+         31800 remove-relation 2
+         33093 freeze-machine 0 6446
+         35322 remove-unit 0
+         35966 durable-writes false
+         45997 move-leader 2
+         47279 durable-writes true",
+    );
+}
