@@ -33,6 +33,8 @@ pub struct Told {
     forgetful: BTreeMap<u8, Millis>,
     /// The last time at which a gateway released a write.
     released_at: Millis,
+    /// When a departing unit stopped being a voter, by the number of its machine. Electors promote only voters.
+    pub retired: BTreeMap<usize, Millis>,
 }
 
 /// Writes through the gateway of `unit`, as a client on that machine.
@@ -154,6 +156,22 @@ pub fn watch(world: &mut World) {
     });
     world.oracles.durable.forgetful = forgetful;
     check_condition(world);
+    note_retired(world, &members);
+}
+
+fn note_retired(world: &mut World, members: &BTreeSet<u8>) {
+    let alive = world.juju.alive();
+    for unit in members.iter().filter(|it| !alive.contains(it)) {
+        let records = members.iter().filter_map(|it| record(world, *it));
+        let newest = records.map(|it| it.voters).max_by_key(|it| it.version);
+        if newest.is_some_and(|it| it.settled && !it.has(u64::from(*unit)))
+            && let Some(host) = world.host(*unit)
+        {
+            let machine = world.cluster.machine_number(host);
+            let retired = &mut world.oracles.durable.retired;
+            retired.entry(machine).or_insert(world.now);
+        }
+    }
 }
 
 fn check_condition(world: &mut World) {

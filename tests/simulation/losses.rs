@@ -210,6 +210,12 @@ impl Loss<'_> {
         self.world.cluster.had(holding, self.write.write)
     }
 
+    /// Returns whether the server had the write, and its unit still counted for the choice of a primary.
+    fn offered(&self, holding: &Holding) -> bool {
+        let retired = self.world.oracles.durable.retired.get(&holding.machine);
+        self.had(holding) && retired.is_none_or(|at| *at > self.takeover.at)
+    }
+
     fn host(&self, holding: &Holding) -> &str {
         self.world.cluster.host_name(holding.machine)
     }
@@ -297,7 +303,7 @@ impl Loss<'_> {
             let hits = failures(primary).flat_map(|harm| &harm.hit);
             for (_, others) in hits.filter(|(hit, _)| *hit == primary) {
                 let spared = others.iter().find(|it| {
-                    it.promotable && self.had(it) && failures(it.machine).next().is_none()
+                    it.promotable && self.offered(it) && failures(it.machine).next().is_none()
                 });
                 match spared {
                     Some(it) => {
@@ -319,7 +325,7 @@ impl Loss<'_> {
             !self.takeover.by.promotable && !self.crashed_soon(self.takeover.by.machine);
         let is_known = |it: &Holding| !self.crashed_soon(it.machine) && !self.stayed_away(it);
         let is_better = |other: &&Holding| {
-            self.had(other)
+            self.offered(other)
                 && (other.promotable && self.was_available(other)
                     || after_outage && is_known(other))
         };
