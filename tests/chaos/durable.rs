@@ -365,8 +365,8 @@ fn under_load(
     (lost, median)
 }
 
-/// Runs a case with the option and without. Returns the median time without writes with it.
-fn compare(case: &'static str, fault: impl Fn(&mut World, &Unit, u64) + Sync) -> Duration {
+/// Runs a case with the option and without. Returns the median time without writes with it, and the writes lost without it.
+fn compare(case: &'static str, fault: impl Fn(&mut World, &Unit, u64) + Sync) -> (Duration, u64) {
     // A thread stays in the network of its application.
     let run = |durable| {
         thread::scope(|scope| {
@@ -378,11 +378,7 @@ fn compare(case: &'static str, fault: impl Fn(&mut World, &Unit, u64) + Sync) ->
     };
     let (lost, gap) = run(true);
     assert_eq!(lost, 0);
-    assert!(
-        run(false).0 > 0,
-        "this case loses nothing without the option"
-    );
-    gap
+    (gap, run(false).0)
 }
 
 /// Waits until writes can go on without `old`.
@@ -393,7 +389,7 @@ fn await_successor(world: &World, old: &Unit) {
 
 #[test]
 fn lost_machines_cost_no_write() {
-    let gap = compare("lost machines", |world, primary, _| {
+    let (gap, lost_without) = compare("lost machines", |world, primary, _| {
         // Its packets end first, so nobody is told of the end of its processes.
         world.cut(primary, Direction::Both, Action::Drop);
         world.model.handle(&["kill", &primary.name]);
@@ -401,18 +397,22 @@ fn lost_machines_cost_no_write() {
         world.net.heal();
         world.model.handle(&["reboot", &primary.name]);
     });
+    assert!(lost_without > 0);
     timing::at_most("a lost machine stops writes for", gap, timing::MACHINE_LOST);
 }
 
 #[test]
 fn cuts_cost_no_write() {
-    compare("cuts", |world, primary, _| {
+    let (_, lost_without) = compare("cuts", |world, primary, _| {
         world.cut(primary, Direction::Both, Action::Drop);
         await_successor(world, primary);
         world.net.heal();
     });
+    assert!(lost_without > 0);
 }
 
+/// Without the option, a pause costs a write only if the gateway that wakes up relays it before it learns of the next
+/// primary. So that count is only printed.
 #[test]
 fn pauses_cost_no_write() {
     compare("pauses of 2.5 and 4 s", |world, primary, round| {
