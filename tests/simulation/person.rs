@@ -60,20 +60,25 @@ fn order(world: &mut World) {
         machine.on && world.cluster.local(&machine.host).has_data
     };
     let recorded = |world: &World, unit: u8| world.juju.units[&unit].data.position.clone();
+    let has_keys = |world: &World, unit: u8| {
+        let machine = &world.machines[&unit];
+        machine.on && world.cluster.local(&machine.host).data_bytes > 0
+    };
     let candidates = world.juju.alive().into_iter().filter(|unit| {
-        let has_keys = world.cluster.local(&world.machines[unit].host).data_bytes > 0;
-        has_keys || recorded(world, *unit).is_some()
+        let local = world.cluster.local(&world.machines[unit].host);
+        local.data_bytes > 0 || recorded(world, *unit).is_some()
     });
     let answers = |world: &World, unit: u8| {
         let host = &world.machines[&unit].host;
         world.cluster.local(host).server == Process::Running
     };
-    // Units that have data come before those that only have a record of it. Then come units whose server answers,
+    // Units with keys come first, then those with files, before those that only have a record. Then come units whose server answers,
     // because the record of a silent server may be outdated. Then the records decide.
     let best = candidates.max_by(|one, other| {
         let (first, second) = (recorded(world, *one), recorded(world, *other));
-        holds(world, *one)
-            .cmp(&holds(world, *other))
+        has_keys(world, *one)
+            .cmp(&has_keys(world, *other))
+            .then_with(|| holds(world, *one).cmp(&holds(world, *other)))
             .then_with(|| answers(world, *one).cmp(&answers(world, *other)))
             .then_with(|| compare(first.as_ref(), second.as_ref()))
     });

@@ -907,3 +907,14 @@ fn a_user_of_a_failed_hook_ends_on_all_units() {
          47279 durable-writes true",
     );
 }
+
+/// The only voter came back empty and elected itself. Two units that were joining then gave up their copies.
+#[test]
+fn an_empty_voter_does_not_replace_the_copy_of_a_joining_unit() {
+    holds(
+        "seed=642 units=3 juju=3.6 mib=500
+         0 durable-writes true
+         1288 relate 0
+         8600 lose-disk 1 7178",
+    );
+}

@@ -571,7 +571,14 @@ impl View<'_> {
             .filter_map(|(unit, it, _)| Some((unit, it.vote?)));
         let mut given: BTreeMap<Voter, Vote> = others.chain([(me, self.vote(record)?)]).collect();
         let pick = |given: &_| choose(voters, given, self.orders.gone_of(voters), self.preferred);
-        pick(&given).filter(|it| it.unit == me)?;
+        let choice = pick(&given).filter(|it| it.unit == me)?;
+        // A unit that joins or leaves may have the only copy. It cannot be elected, so a person has to choose.
+        let has_data = |vote: &Vote| vote.rank > Some(Rank::default());
+        let would_erase = !given.get(&me).is_some_and(has_data)
+            && (given.values().any(has_data) || self.peers.values().any(|it| it.offset > 1));
+        if would_erase && !choice.certain {
+            return None;
+        }
         if record.is_pending() && record.promised.unit == me {
             given.retain(|_, vote| vote.ballot == Some(record.promised));
             let choice = pick(&given).filter(|it| it.unit == me)?;
