@@ -74,6 +74,25 @@ async fn reconcile_users(ctx: &Context, seen: &Observation) -> anyhow::Result<Ve
     Ok(notes)
 }
 
+/// Deletes the users that no program needs any more. The server lists those in `own`, and its ACL file is `file`.
+async fn delete_ended_users(
+    ctx: &Context,
+    seen: &Observation,
+    server: &ServerClient,
+    file: &str,
+    own: &str,
+) -> anyhow::Result<()> {
+    for name in server_file::users_to_delete(ctx, file, own).await {
+        // This unit may have given it to all in a hook that failed. No change of a databag wakes the others then.
+        if seen.leader && is_client_user(name) && !file.lines().any(|it| user_in(it) == name) {
+            grant::take_from_others(ctx, seen, name).await;
+        }
+        server.delete_user(name).await?;
+        info!(user = name, "Deleted a user that no program needs any more");
+    }
+    Ok(())
+}
+
 /// Copies the users that people have added on the primary to all units and their ACL files. The server had the users
 /// in `found` before it got those in `kept`.
 async fn adopt_added_users(
@@ -90,14 +109,7 @@ async fn adopt_added_users(
     let file = server_file::read_server_users(ctx).await?;
     // The first line is that of `default`.
     let changes_default = kept.lines().next() != file.lines().next();
-    for name in server_file::users_to_delete(ctx, &file, &own).await {
-        // This unit may have given it to all in a hook that failed. No change of a databag wakes the others then.
-        if seen.leader && is_client_user(name) && !file.lines().any(|it| user_in(it) == name) {
-            grant::take_from_others(ctx, seen, name).await;
-        }
-        server.delete_user(name).await?;
-        info!(user = name, "Deleted a user that no program needs any more");
-    }
+    delete_ended_users(ctx, seen, server, &file, &own).await?;
     let declared = &ctx.juju.app_wanted.declared_users;
     let changed: Vec<&str> = found
         .lines()
