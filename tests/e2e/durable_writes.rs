@@ -87,6 +87,31 @@ fn the_option_is_switched_under_writes_without_a_cut() {
 }
 
 #[test]
+fn the_newest_valkey_holds_replies_and_elects_too() {
+    let (model, before) = deployed(Model::with_newest(), &[]);
+    let promised = since(&model);
+    let writers = Writers::start(&model, &[Kind::Gateway, Kind::Gateway]);
+    model.switch_over(None);
+    let switched = gateway::durable(&model, 3).primary;
+    assert_ne!(switched.name, before.primary.name);
+    writers.flowing(&model);
+    signal(model.server_process(switched.address), Signal::KILL);
+    model.wait_until("another unit is elected", A_UNIT, || {
+        let is_primary = |unit: &Unit| {
+            let answer = model
+                .server(unit.address)
+                .and_then(|mut it| it.is_primary());
+            unit.name != switched.name && answer.unwrap_or(false)
+        };
+        let found = model.units().iter().any(is_primary);
+        found.then_some(()).ok_or("none is".to_owned())
+    });
+    writers.flowing(&model);
+    writers.expect_nothing_lost(&model, &gateway::durable(&model, 3).primary);
+    assert_eq!(since(&model), promised);
+}
+
+#[test]
 fn without_a_majority_no_reply_comes_and_the_fullest_replica_takes_over() {
     let (model, before) = deployed(Model::new(), &[]);
     let (primary, [behind, ahead]) = (&before.primary, &before.replicas[..]) else {

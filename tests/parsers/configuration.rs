@@ -18,6 +18,8 @@ use testkit::valkey_cluster::Cluster;
 
 /// Values that users set, by option, with some that would do harm in a configuration file.
 const OPTIONS: &[(&str, &[&str])] = &[
+    ("gateway-port", &["0", "6400", "6379", "65535", "70000"]),
+    ("durable-writes", &["true", "false"]),
     (
         "maxmemory",
         &[
