@@ -30,7 +30,7 @@ use testkit::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Number of times that each way is measured, in turns, because the speed of a machine changes.
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 9;
 
 /// Duration of one measurement.
 const TIME: Duration = Duration::from_millis(1200);
