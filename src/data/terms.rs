@@ -94,7 +94,7 @@ pub(crate) fn encode(statement: &Statement) -> String {
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(statement).unwrap_or_default())
 }
 
-/// The reverse of [`encode`]; `None` if the server has no statement.
+/// Reads a statement from its setting; `None` if the server has no statement.
 #[must_use]
 pub fn decode(text: &str) -> Option<Statement> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
