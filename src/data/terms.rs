@@ -5,6 +5,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use crate::unit::context::{Context, PRIVATE};
 use planner::{
     durable::{Era, Loaded, Record, Start, Statement, Voters},
+    peer_data::Position,
     starting::Source,
 };
 use workload::{Backend as _, DataPresence, Workload, machine};
@@ -70,9 +71,7 @@ pub(crate) async fn record_start(
     }
     let path = workload.layout().term_start();
     let before = read::<Start>(&path).await;
-    let files = recorded
-        .as_ref()
-        .map(|it| it.outdated.as_deref().unwrap_or(it));
+    let files = recorded.as_ref().map(Position::of_files);
     let has_files = matches!(source, Source::Snapshot | Source::Log);
     // With the time, the number does not repeat after the loss of this file.
     let now = u64::try_from(machine::unix_time().as_millis())?;

@@ -92,7 +92,8 @@ impl Identity {
 
 impl Position {
     /// Returns the position that a server has after it has loaded its files.
-    pub(crate) fn of_files(&self) -> &Self {
+    #[must_use]
+    pub fn of_files(&self) -> &Self {
         self.outdated.as_deref().unwrap_or(self)
     }
 }
