@@ -18,7 +18,8 @@ switchover:
 show-topology:
   description: |
     Shows the primary, the lag of each replica in bytes and seconds, the view of each Sentinel, how many
-    more units may fail, and problems that need attention.
+    more units may fail, whether writes are durable, each gateway, the newest backup, when certificates
+    end, and problems that need attention.
   params:
     format: *format
   additionalProperties: false

@@ -319,3 +319,65 @@ tests:
         eval_time: 11m
         exp_samples:
           - {labels: '{alertname="HostMetricsMissing"}', value: 1}
+
+  - name: a gateway that hangs
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'valkey_member{juju_application="v", juju_unit="v/0"}', values: '1x70'}
+      - {series: 'valkey_gateway_up{juju_application="v", juju_unit="v/0"}', values: '0x70'}
+      - {series: 'valkey_gateway_has_primary{juju_application="v", juju_unit="v/0"}', values: '0x70'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="ValkeyGatewayDown"}', value: 1}
+
+  - name: a gateway that is cut off from the primary
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'valkey_member{juju_application="v", juju_unit="v/0"}', values: '1x70'}
+      - {series: 'valkey_gateway_up{juju_application="v", juju_unit="v/0"}', values: '1x70'}
+      - {series: 'valkey_gateway_has_primary{juju_application="v", juju_unit="v/0"}', values: '1 0 1 0x70'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="ValkeyGatewayHasNoPrimary"}', value: 1}
+
+  - name: durable writes with too few units
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'valkey_gateway_durable_expected{juju_application="v", juju_unit="v/0"}', values: '1x70'}
+      - {series: 'valkey_gateway_durable{juju_application="v", juju_unit="v/0"}', values: '0x70'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="ValkeyWritesNotDurable"}', value: 1}
+
+  - name: barriers that take 1 ms, and then 100 ms
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'valkey_gateway_barriers_total{juju_application="v", juju_unit="v/0"}', values: '0+1000x70'}
+      - {series: 'valkey_gateway_barrier_seconds_total{juju_application="v", juju_unit="v/0"}', values: '0+1x20 120+100x49'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="ValkeySlowBarriers"}', value: 1}

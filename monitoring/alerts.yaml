@@ -56,6 +56,48 @@ groups:
           description: Run the action status-detail on the unit.
           runbook: docs/reference/alerts.md#valkeysentineldown
 
+      - alert: ValkeyGatewayDown
+        expr: |-
+          valkey_gateway_up == 0 and valkey_member == 1
+          unless on (juju_model, juju_model_uuid, juju_application) valkey_rolling_restart_in_progress == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The gateway of {{ $labels.juju_unit }} does not work."
+          description: Its clients get no answer, and with durable writes its unit cannot vote. Run the action show-topology.
+          runbook: docs/reference/alerts.md#valkeygatewaydown
+
+      - alert: ValkeyGatewayHasNoPrimary
+        expr: |-
+          valkey_gateway_has_primary == 0 and valkey_gateway_up == 1 and valkey_member == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The gateway of {{ $labels.juju_unit }} has no primary."
+          description: Its clients wait. Run the action show-topology on that unit.
+          runbook: docs/reference/alerts.md#valkeygatewayhasnoprimary
+
+      - alert: ValkeyWritesNotDurable
+        expr: |-
+          max by (juju_model, juju_model_uuid, juju_application) (valkey_gateway_durable_expected) == 1
+          and max by (juju_model, juju_model_uuid, juju_application) (valkey_gateway_durable) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes to {{ $labels.juju_application }} are not durable, although the option is on."
+          description: A failover can lose acknowledged writes. juju status says what is missing.
+          runbook: docs/reference/alerts.md#valkeywritesnotdurable
+
+      - alert: ValkeySlowBarriers
+        expr: |-
+          rate(valkey_gateway_barrier_seconds_total[5m]) / rate(valkey_gateway_barriers_total[5m]) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replies through {{ $labels.juju_unit }} wait more than 50 ms for a majority."
+          description: Check the network between the units, the load of the replicas, and slow commands.
+          runbook: docs/reference/alerts.md#valkeyslowbarriers
+
       - alert: ValkeySentinelsDisagree
         expr: |-
           count by (juju_model, juju_model_uuid, juju_application) (

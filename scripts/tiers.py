@@ -56,11 +56,12 @@ class Tier:
     tests: list[str]
     again: list[str] = field(default_factory=list)
     together: bool = False
+    optimised: list[str] = field(default_factory=list)
 
 
-def build() -> list[Program]:
-    """Builds all test programs and the programs under test, with one set of features."""
-    command = ["cargo", "test", "--locked", "--workspace", "--no-run", "--quiet"]
+def build(selection: Sequence[str] = ("--workspace",)) -> list[Program]:
+    """Builds test programs and the programs under test: by default all, with one set of features."""
+    command = ["cargo", "test", "--locked", *selection, "--no-run", "--quiet"]
     command += ["--message-format", "json-render-diagnostics"]
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, timeout=BUILD_LIMIT, check=False)
     if built.returncode != 0:
@@ -77,6 +78,14 @@ def build() -> list[Program]:
             name = target["name"] if is_charm else f"{directory.name}/{target['name']}"
         programs.append(Program(name, message["executable"], directory))
     return sorted(programs, key=lambda program: (program.name, program.path))
+
+
+def optimise(tests: Sequence[Test], names: Sequence[str]) -> list[Test]:
+    """Returns the tests, with optimised builds of those programs of the charm's package that are among `names`."""
+    fast = {}
+    for name in {test.program.name for test in tests}.intersection(names):
+        [fast[name]] = build(["--profile", "simulate", "--package", "valkey-operator", "--test", name])
+    return [Test(fast.get(test.program.name, test.program), test.path) for test in tests]
 
 
 def tests_of(program: Program, *options: str) -> list[Test]:
@@ -208,6 +217,9 @@ def main() -> None:
     tests = [test for test in tests if assigned[test] == name or test.name.startswith(again)]
     if not tests:
         sys.exit(f"ERROR cannot run the tier {name}: none of its tests matches; scripts/test --list prints all tests")
+    # That build takes minutes, so it does not pay for a few chosen tests.
+    if not arguments.parts:
+        tests = optimise(tests, tiers[name].optimised)
     failed = Runner(name, tiers, arguments.logs).run(tests)
     print(f"{name}: {len(tests) - failed} passed, {failed} failed")
     sys.exit(1 if failed else 0)

@@ -384,6 +384,35 @@ fn empty_commands(text: &str, tests: &[String], entries: &[Entry]) -> Vec<String
     empty
 }
 
+/// `timing` needs an idle machine, which no workflow has.
+#[test]
+fn a_workflow_runs_every_tier_but_timing() {
+    let (script, ci) = (read("scripts/test"), read(".ci/run"));
+    let all = script
+        .lines()
+        .find_map(|line| line.strip_prefix("all_tiers=("));
+    let jobs = &yaml(".github/workflows/test.yaml")["jobs"];
+    let steps = jobs["ci"]["steps"].as_sequence().unwrap();
+    assert!(steps.iter().any(|it| {
+        it["run"]
+            .as_str()
+            .is_some_and(|run| run.ends_with(".ci/run"))
+    }));
+    let command = ci.lines().find(|line| line.starts_with("exec ")).unwrap();
+    let command = command.replace("default", "unit smoke");
+    let matrix = jobs["tiers"]["strategy"]["matrix"]["tier"]
+        .as_sequence()
+        .unwrap();
+    let is_run = |tier: &&str| {
+        command.split(' ').any(|it| it == *tier) || matrix.iter().any(|it| it == *tier)
+    };
+    let tiers = all.unwrap().trim_end_matches(')').split(' ');
+    assert_eq!(
+        tiers.filter(|tier| !is_run(tier)).collect::<Vec<_>>(),
+        ["timing"]
+    );
+}
+
 #[test]
 fn every_test_command_selects_a_test() {
     let (tests, entries) = (test_names(), tier_entries());

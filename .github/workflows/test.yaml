@@ -29,7 +29,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tier: [long, faults, newest, backups, clients, monitoring, kubernetes, machines, release]
+        tier: [long, faults, newest, backups, durable, imports, clients, monitoring, kubernetes, machines, release]
     # The tests of other people's clients and of Valkey's versions use the packages of Debian 12.
     container:
       image: rust:1-bookworm

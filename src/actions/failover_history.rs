@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::data::history::{Entry, Kind};
-use planner::bytes;
+use planner::{bytes, durable::Cause};
 
 use super::{answer::Answer, table::Table};
 
@@ -46,6 +46,7 @@ pub fn answer(entries: Vec<Entry>) -> anyhow::Result<Answer> {
         "Writes paused",
         "Lost",
         "Epoch",
+        "Reason",
     ]);
     for Change { time, entry } in &changes {
         let bootstrap = entry.from.is_empty();
@@ -74,6 +75,12 @@ pub fn answer(entries: Vec<Entry>) -> anyhow::Result<Answer> {
                 (None, _) => "unknown".to_owned(),
             },
             entry.epoch.to_string(),
+            match (&entry.reason, entry.kind()) {
+                (Some(reason), _) => reason.clone(),
+                // Sentinel has no other.
+                (None, Kind::Failover) if entry.path == "sentinel" => Cause::Lost.to_string(),
+                (None, _) => String::new(),
+            },
         ]);
     }
     Answer::new(table.render(), &changes)
@@ -107,6 +114,7 @@ mod tests {
             to: "valkey/1".to_owned(),
             planned,
             path: "server-failover".to_owned(),
+            reason: planned.map(|_| Cause::Switchover.to_string()),
             pause_ms: planned.map(|_| 12),
             lost_bytes: planned.map(|_| 0),
             epoch: at,
@@ -122,9 +130,9 @@ mod tests {
         assert_eq!(
             text,
             "\
-Time (UTC)            From      To        Kind     Path             Writes paused  Lost     Epoch
-2023-11-14T22:13:20Z  valkey/0  valkey/1  planned  server-failover  12 ms          0 B      1700000000
-1970-01-01T00:00:01Z  valkey/0  valkey/1  unknown  server-failover  -              unknown  1
+Time (UTC)            From      To        Kind     Path             Writes paused  Lost     Epoch       Reason
+2023-11-14T22:13:20Z  valkey/0  valkey/1  planned  server-failover  12 ms          0 B      1700000000  a switchover
+1970-01-01T00:00:01Z  valkey/0  valkey/1  unknown  server-failover  -              unknown  1           -
 "
         );
     }

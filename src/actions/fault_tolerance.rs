@@ -21,6 +21,10 @@ pub struct FaultTolerance {
     pub copies: usize,
     /// Servers with all data that writes and a failover require.
     pub copies_needed: usize,
+    /// With durable writes, the voters that could take part in an election.
+    pub voters: Option<usize>,
+    /// With durable writes, the voters that an election requires.
+    pub voters_needed: Option<usize>,
     /// Number of units that may fail, whichever they are.
     pub may_be_lost: usize,
 }
@@ -45,13 +49,17 @@ impl FaultTolerance {
         });
         let sentinels_needed = majority(members.len());
         let copies_needed = seen.settings.fence(members.len()) + 1;
+        let voters = seen.available_voters().map(|it| it.len());
+        let spare_voters = voters.map_or(usize::MAX, |it| it.saturating_sub(seen.votes_needed()));
         Self {
+            voters,
+            voters_needed: voters.map(|_| seen.votes_needed()),
             members: members.len(),
             sentinels,
             sentinels_needed,
             copies,
             copies_needed,
-            may_be_lost: tolerated_failures(members.len(), sentinels, copies),
+            may_be_lost: tolerated_failures(members.len(), sentinels, copies).min(spare_voters),
         }
     }
 
@@ -62,10 +70,19 @@ impl FaultTolerance {
             (0, 0) => "0 more failures (no unit has joined yet)".to_owned(),
             (0, 1) => "0 more failures (there is only one unit)".to_owned(),
             (0, 2) => "0 more failures (two units have no automatic failover)".to_owned(),
-            (0, _) => format!(
-                "0 more failures (Sentinels: {} available, {} required; complete copies: {} available, {} required)",
-                self.sentinels, self.sentinels_needed, self.copies, self.copies_needed
-            ),
+            (0, _) => {
+                let voters = self.voters.zip(self.voters_needed).map(|(voters, needed)| {
+                    format!("voters: {voters} available, {needed} required; ")
+                });
+                format!(
+                    "0 more failures ({}Sentinels: {} available, {} required; complete copies: {} available, {} required)",
+                    voters.unwrap_or_default(),
+                    self.sentinels,
+                    self.sentinels_needed,
+                    self.copies,
+                    self.copies_needed
+                )
+            }
             (1, _) => "1 more failure".to_owned(),
             (count, _) => format!("{count} more failures"),
         }

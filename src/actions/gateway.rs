@@ -10,28 +10,46 @@ use crate::{
     unit::{
         connections::server_client,
         context::{Context, shown},
+        limits::GATEWAY_REPLY_LIMIT,
     },
 };
 use planner::{Observation, UnitName, durable::Promise};
 use valkey::{limits::CONNECT_TIMEOUT, names};
 
-/// Adds gateways that take no connection, a promise that does not hold, and the clients that go around it.
+/// Sends a request through the gateway of `unit`. An open port proves nothing: the kernel accepts connections for a
+/// process that hangs. Returns `None` if there are no gateways.
+pub(super) async fn probe(
+    ctx: &Context,
+    seen: &Observation,
+    unit: &UnitName,
+) -> Option<Result<(), String>> {
+    let port = port(ctx)?;
+    let reply = ctx.network.await_reply(seen.host_of(unit)?, port);
+    Some(match timeout(GATEWAY_REPLY_LIMIT, reply).await {
+        // A port with TLS may close the connection instead of answering.
+        Ok(Ok(reply)) if reply.is_some() || ctx.closes_plain_ports() => Ok(()),
+        Ok(Ok(_)) => Err(format!("closes connections on port {port}")),
+        Ok(Err(_)) => Err(format!("takes no connection on port {port}")),
+        Err(_) if seen.serving().is_empty() => Err("has no primary".to_owned()),
+        Err(_) => Err(format!("answers no request on port {port}")),
+    })
+}
+
+/// Returns a port on which the gateways listen.
+fn port(ctx: &Context) -> Option<u16> {
+    Some(
+        ctx.options
+            .gateway_port?
+            .saturating_add(ctx.closes_plain_ports().into()),
+    )
+}
+
+/// Adds a guarantee of durable writes that does not hold, and the clients that go around the gateways.
 pub(super) async fn check(ctx: &Context, seen: &Observation, found: &mut Findings) {
-    let Some(port) = ctx.options.gateway_port else {
+    let Some(port) = port(ctx) else {
         return;
     };
-    let port = port.saturating_add(ctx.closes_plain_ports().into());
     let members = seen.members();
-    let closed = join_all(members.iter().map(async |unit| {
-        let opened = timeout(
-            CONNECT_TIMEOUT,
-            ctx.network.relay_to(seen.host_of(unit)?, port),
-        )
-        .await;
-        (!matches!(opened, Ok(Ok(_))))
-            .then(|| format!("the gateway of {unit} takes no connection on port {port}"))
-    }));
-    found.wrong.extend(closed.await.into_iter().flatten());
     match seen.promise() {
         Promise::Off => return,
         Promise::Holds(_) => {

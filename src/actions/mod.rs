@@ -92,7 +92,7 @@ async fn run_action(
         "show-topology" => {
             let seen = observe::observe(ctx, Intent::Observe).await;
             let probes = probe::probe(ctx, &seen).await;
-            topology::answer(&topology::describe(&seen, &probes))
+            topology::answer(&topology::describe_with_dates(ctx, &seen, &probes).await)
         }
         "verify" => {
             let seen = observe::observe(ctx, Intent::Observe).await;

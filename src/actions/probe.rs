@@ -10,9 +10,13 @@ use crate::unit::{
 };
 use planner::{Observation, UnitName, observation::Impairment};
 use valkey::{
-    InternalUser, SentinelClient, ValkeyError, hello,
+    InternalUser, SentinelClient, ValkeyError,
+    configuration::names_role_right,
+    hello,
     limits::{EPOCH_MAX, SERVER_PORT},
 };
+
+use super::gateway;
 
 /// Result of the additional checks of one unit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,6 +27,8 @@ pub struct Probe {
     pub tilted: bool,
     /// Commands that Sentinel needs on the unit's server but is not permitted to use.
     pub rights_missing: Vec<String>,
+    /// Whether a request through the unit's gateway is answered, or why not; `None` without a gateway.
+    pub gateway: Option<Result<(), String>>,
 }
 
 /// Results for all members that answer.
@@ -84,24 +90,27 @@ pub async fn probe(ctx: &Context, seen: &Observation) -> Probes {
                 if seen
                     .server(unit)
                     .is_none_or(|server| server.loading.is_some())
-                    // With durable writes, Sentinel must not have all of them.
-                    || seen.is_elected()
                 {
                     return Vec::new();
                 }
-                match server_client(host, credentials).await {
+                let mut missing = match server_client(host, credentials).await {
                     Ok(client) => client
                         .sentinel_rights_missing()
                         .await
                         .unwrap_or_else(|error| vec![error.to_string()]),
                     Err(error) => vec![format!("{error:#}")],
-                }
+                };
+                // With durable writes, Sentinel must not change a server's role.
+                missing.retain(|text| !(seen.is_elected() && names_role_right(text)));
+                missing
             };
-            let ((no_quorum, tilted), rights_missing) = tokio::join!(failover, rights_missing);
+            let ((no_quorum, tilted), rights_missing, gateway) =
+                tokio::join!(failover, rights_missing, gateway::probe(ctx, seen, unit));
             let probe = Probe {
                 no_quorum,
                 tilted,
                 rights_missing,
+                gateway,
             };
             (unit.clone(), probe)
         })

@@ -56,7 +56,8 @@ pub(super) async fn run(ctx: &Context) -> anyhow::Result<Answer> {
     );
     add(
         "show-topology",
-        topology::answer(&topology::describe(&seen, &probes)).map(|it| it.text),
+        topology::answer(&topology::describe_with_dates(ctx, &seen, &probes).await)
+            .map(|it| it.text),
     );
     add(
         "verify",

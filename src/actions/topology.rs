@@ -1,7 +1,10 @@
-//! Action `show-topology`: shows the primary, the lag of each replica, and the view of each Sentinel.
+//! Action `show-topology`: the one screen for a person on call.
+
+mod overview;
 
 use serde::Serialize;
 
+use crate::unit::context::Context;
 use planner::{
     Observation, UnitName, bytes,
     facts::Consensus,
@@ -9,6 +12,7 @@ use planner::{
     peer_data::UnitState,
 };
 
+pub use self::overview::{Dates, Durability};
 use super::{
     answer::Answer,
     fault_tolerance::FaultTolerance,
@@ -31,6 +35,11 @@ pub struct Topology {
     pub sentinels: Vec<SentinelRow>,
     /// How many more failures the application tolerates.
     pub fault_tolerance: FaultTolerance,
+    /// The state of durable writes.
+    pub durability: Durability,
+    /// The newest backup, and the ends of the certificates.
+    #[serde(flatten)]
+    pub dates: Dates,
     /// Problems that need attention.
     pub attention: Vec<String>,
     /// The same as `consensus`, for programs that use its former name.
@@ -67,6 +76,10 @@ pub struct UnitRow {
     pub priority: Option<u64>,
     /// Keys in its first database.
     pub keys: Option<u64>,
+    /// `ok` if a request through its gateway is answered, or what happens instead; `None` without gateways.
+    pub gateway: Option<String>,
+    /// With durable writes: `yes` if it could vote now, or why it could not.
+    pub votes: Option<String>,
     /// Why nothing is known about it.
     pub problem: Option<String>,
 }
@@ -121,7 +134,12 @@ pub fn describe(seen: &Observation, probes: &Probes) -> Topology {
         units: seen
             .units
             .keys()
-            .map(|unit| unit_row(seen, unit, primary.as_ref()))
+            .map(|unit| UnitRow {
+                gateway: (probes.get(unit).and_then(|it| it.gateway.clone()))
+                    .map(|answer| answer.map_or_else(|why| why, |()| "ok".to_owned())),
+                votes: votes(seen, unit),
+                ..unit_row(seen, unit, primary.as_ref())
+            })
             .collect(),
         sentinels: seen
             .units
@@ -131,6 +149,8 @@ pub fn describe(seen: &Observation, probes: &Probes) -> Topology {
             .collect(),
         margin: fault_tolerance.clone(),
         fault_tolerance,
+        durability: Durability::of(seen),
+        dates: Dates::default(),
         attention: assess(seen, probes)
             .findings
             .into_iter()
@@ -138,6 +158,29 @@ pub fn describe(seen: &Observation, probes: &Probes) -> Topology {
             .collect(),
         primary,
     }
+}
+
+/// Describes an observation, together with what this unit's files say.
+pub(super) async fn describe_with_dates(
+    ctx: &Context,
+    seen: &Observation,
+    probes: &Probes,
+) -> Topology {
+    Topology {
+        dates: Dates::read(ctx).await,
+        ..describe(seen, probes)
+    }
+}
+
+fn votes(seen: &Observation, unit: &UnitName) -> Option<String> {
+    Some(match seen.obstacle(unit) {
+        _ if seen.available_voters()?.contains(unit) => "yes".to_owned(),
+        Some(obstacle) => format!("no: {obstacle}"),
+        None if seen.has_crashed(unit) => {
+            "no: it has crashed, and has not caught up yet".to_owned()
+        }
+        None => "no".to_owned(),
+    })
 }
 
 fn unit_row(seen: &Observation, unit: &UnitName, primary: Option<&UnitName>) -> UnitRow {
@@ -155,6 +198,8 @@ fn unit_row(seen: &Observation, unit: &UnitName, primary: Option<&UnitName>) -> 
         progress: None,
         priority: None,
         keys: None,
+        gateway: None,
+        votes: None,
         problem: None,
     };
     let server = match seen.servers.get(unit) {
@@ -271,28 +316,7 @@ fn of_all(up: Option<usize>, all: Option<usize>) -> String {
 ///
 /// When the result cannot be written as JSON.
 pub fn answer(topology: &Topology) -> anyhow::Result<Answer> {
-    let mut units = Table::new([
-        "Unit", "Address", "Role", "Follows", "Link", "Behind", "Keys", "Note",
-    ]);
-    for row in &topology.units {
-        let behind = match (row.behind_bytes, row.behind_seconds) {
-            (Some(count), Some(seconds)) => format!("{}, {seconds} s", bytes(count)),
-            (Some(count), None) => bytes(count),
-            (None, _) => String::new(),
-        };
-        units.row([
-            row.unit.to_string(),
-            row.address.clone().unwrap_or_default(),
-            row.role.to_owned(),
-            row.follows.clone().unwrap_or_default(),
-            row.link_up
-                .map_or("", |up| if up { "up" } else { "down" })
-                .to_owned(),
-            behind,
-            shown(row.keys.as_ref()),
-            note(row),
-        ]);
-    }
+    let units = units_table(&topology.units);
     let mut sentinels = Table::new([
         "Sentinel", "Primary", "Epoch", "Quorum", "Others", "Replicas", "Status",
     ]);
@@ -307,32 +331,78 @@ pub fn answer(topology: &Topology) -> anyhow::Result<Answer> {
             row.sees.clone(),
         ]);
     }
-    let head = table::pairs(&[
+    let (primary, durability) = (topology.primary.as_ref(), &topology.durability);
+    let mut head = vec![
         (
             "Primary",
             format!(
                 "{} ({})",
-                shown(topology.primary.as_ref())
-                    .split_whitespace()
-                    .next()
-                    .unwrap_or("none"),
+                primary.map_or("none", UnitName::as_str),
                 topology.consensus
             ),
         ),
         ("Fault tolerance", topology.fault_tolerance.text()),
-    ]);
+        ("Durability", durability.text.clone()),
+    ];
+    if let Some(term) = durability.term {
+        head.push((
+            "Term",
+            format!("{term}, with the voters {}", durability.voters.join(", ")),
+        ));
+    }
+    head.push(("Newest backup", topology.dates.backup_text()));
+    head.push(("Certificates", topology.dates.certificate_text()));
+    let head = table::pairs(&head);
     let attention = table::list("Needs attention:", &topology.attention);
     // While nothing is wrong, the first line says all about the Sentinels.
     let text = if attention.is_empty() {
-        format!("{head}\n{}", units.render())
+        format!("{head}\n{units}")
     } else {
-        format!(
-            "{head}\n{}\n{}{attention}",
-            units.render(),
-            sentinels.render()
-        )
+        format!("{head}\n{units}\n{}{attention}", sentinels.render())
     };
     Answer::new(text, topology)
+}
+
+/// Renders the units, and their gateways if there are any.
+fn units_table(rows: &[UnitRow]) -> String {
+    let cells = |row: &UnitRow| {
+        let behind = match (row.behind_bytes, row.behind_seconds) {
+            (Some(count), Some(seconds)) => format!("{}, {seconds} s", bytes(count)),
+            (Some(count), None) => bytes(count),
+            (None, _) => String::new(),
+        };
+        let link = row.link_up.map_or("", |up| if up { "up" } else { "down" });
+        [
+            row.unit.to_string(),
+            shown(row.address.as_ref()),
+            row.role.to_owned(),
+            shown(row.follows.as_ref()),
+            link.to_owned(),
+            behind,
+            shown(row.keys.as_ref()),
+            note(row),
+        ]
+    };
+    let mut units = Table::new([
+        "Unit", "Address", "Role", "Follows", "Link", "Behind", "Keys", "Note",
+    ]);
+    let mut gateways = Table::new(["Unit", "Gateway", "Votes"]);
+    for row in rows {
+        units.row(cells(row));
+        gateways.row([
+            row.unit.to_string(),
+            shown(row.gateway.as_ref()),
+            shown(row.votes.as_ref()),
+        ]);
+    }
+    if rows
+        .iter()
+        .any(|it| it.gateway.is_some() || it.votes.is_some())
+    {
+        format!("{}\n{}", units.render(), gateways.render())
+    } else {
+        units.render()
+    }
 }
 
 fn note(row: &UnitRow) -> String {
@@ -376,6 +446,9 @@ mod tests {
             "\
 Primary          valkey/0 (3 of 3 Sentinels agree on valkey/0)
 Fault tolerance  1 more failure
+Durability       writes are not durable
+Newest backup    none: there is no store
+Certificates     none: TLS is off
 
 Unit      Address   Role     Follows   Link  Behind    Keys  Note
 valkey/0  10.0.0.0  primary  -         -     -         5     -

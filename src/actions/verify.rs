@@ -136,6 +136,7 @@ pub fn assess(seen: &Observation, probes: &Probes) -> Verification {
         }
         primary(seen, &mut found);
         failover(seen, probes, &mut found);
+        gateways(seen, probes, &mut found);
         for text in invariants::violations(seen) {
             found.add(Verdict::Degraded, text);
         }
@@ -318,6 +319,28 @@ fn failover(seen: &Observation, probes: &Probes, found: &mut Findings) {
                 ),
             );
         }
+    }
+}
+
+/// Checks whether the gateways answer, and whether the electors could replace the primary.
+fn gateways(seen: &Observation, probes: &Probes, found: &mut Findings) {
+    for (unit, probe) in probes {
+        if let Some(Err(why)) = &probe.gateway {
+            found.add(Verdict::Degraded, format!("the gateway of {unit} {why}"));
+        }
+    }
+    let needed = seen.votes_needed();
+    if let Some(voters) = seen.available_voters().filter(|it| it.len() < needed) {
+        let verdict = if seen.members().len() > 2 {
+            Verdict::Fail
+        } else {
+            Verdict::Degraded
+        };
+        let text = format!(
+            "{} voters are available, an election needs {needed}",
+            voters.len()
+        );
+        found.add(verdict, text);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starts, configures and stops the gateway, and tells all gateways of a switchover.
 
-use futures::future::join_all;
+use anyhow::Context as _;
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
@@ -12,12 +13,12 @@ use crate::{
     unit::{
         connections::server_client,
         context::{Context, PRIVATE},
-        limits::{GATEWAY_DRAIN_LIMIT, GATEWAY_REVISION},
+        limits::{GATEWAY_DRAIN_LIMIT, GATEWAY_REVISION, TARGET_CHECK_LIMIT},
     },
 };
 use planner::{
     UnitName,
-    durable::{Phase, Request},
+    durable::{Phase, Request, Statement},
 };
 use valkey::{
     Credentials, ServerClient,
@@ -78,14 +79,14 @@ pub(super) async fn switch_over(
     credentials: &Credentials,
 ) -> Result<SwitchoverRecord, SwitchoverError> {
     let id = u64::try_from(machine::unix_time().as_millis()).unwrap_or(0);
+    let request = |phase, id| Request {
+        phase,
+        target: target.number(),
+        id,
+    };
     let prepare = async |primary: &ServerClient, replicas: &[&ServerClient]| {
         for phase in [Phase::Ready, Phase::Drain] {
-            let request = Request {
-                phase,
-                target: target.number(),
-                id,
-            }
-            .to_string();
+            let request = request(phase, id + 1).to_string();
             if primary.config_set(&[(REQUEST, &request)]).await.is_err() {
                 return;
             }
@@ -96,7 +97,13 @@ pub(super) async fn switch_over(
             }
         }
     };
-    let result = switchover::switch_over_by_election(plan, credentials, prepare).await;
+    let result = match check_voters(plan, request(Phase::Ready, id), credentials).await {
+        Ok(()) => switchover::switch_over_by_election(plan, credentials, prepare).await,
+        Err(error) => Err(SwitchoverError::Aborted {
+            from: plan.from.clone(),
+            reason: format!("{error:#}"),
+        }),
+    };
     // The gateways ignore it after some seconds anyway.
     if let Ok(old) = server_client(plan.from.host(), credentials).await
         && let Err(error) = old.config_set(&[(REQUEST, "")]).await
@@ -106,12 +113,45 @@ pub(super) async fn switch_over(
     result
 }
 
-/// Waits until the gateway next to `server` has fulfilled `request`, or the server fails.
-async fn fulfilled(server: &ServerClient, request: &str) {
-    while let Ok(report) = server.report(&["replication"]).await {
-        let statement = terms::decode(&report.statement);
-        if statement.is_none_or(|it| it.fulfilled.as_deref() == Some(request)) {
-            return;
+/// Checks that the target and a majority can write to their storage right now. Their statements may be a second old, and
+/// once the primary has stepped down, only an election brings one back.
+async fn check_voters(
+    plan: &SwitchoverPlan,
+    request: Request,
+    credentials: &Credentials,
+) -> anyhow::Result<()> {
+    let request = request.to_string();
+    let primary = server_client(plan.from.host(), credentials).await?;
+    primary.config_set(&[(REQUEST, &request)]).await?;
+    let statement_of = async |host: &str| {
+        let asked =
+            async { fulfilled(&server_client(host, credentials).await.ok()?, &request).await };
+        let statement = timeout(TARGET_CHECK_LIMIT, asked).await.ok()??;
+        Some(statement).filter(Statement::can_vote)
+    };
+    let others = plan.others.iter().chain([&plan.from]);
+    let mut others: FuturesUnordered<_> = others.map(|it| statement_of(it.host())).collect();
+    let record = statement_of(plan.to.host()).await.and_then(|it| it.record);
+    let voters = record
+        .context("the target cannot vote: check its gateway and its storage")?
+        .voters;
+    let mut able = 1;
+    while able < voters.majority() {
+        let statement = others.next().await;
+        let statement =
+            statement.context("too few units can vote: check their gateways and their storage")?;
+        able += usize::from(statement.is_some_and(|it| voters.has(it.unit)));
+    }
+    Ok(())
+}
+
+/// Waits until the gateway next to `server` has fulfilled `request`, and returns its statement; `None` if the server
+/// fails or has none.
+async fn fulfilled(server: &ServerClient, request: &str) -> Option<Statement> {
+    loop {
+        let statement = terms::decode(&server.report(&["replication"]).await.ok()?.statement)?;
+        if statement.fulfilled.as_deref() == Some(request) {
+            return Some(statement);
         }
         sleep(SWITCHOVER_POLL).await;
     }

@@ -29,6 +29,14 @@ pub(super) async fn preserve_data(ctx: &Context, seen: &Observation) -> anyhow::
         .primary()
         .filter(|primary| *primary != seen.me)
         .and_then(|primary| seen.host_of(&primary).map(str::to_owned));
+    // The server starts detached, and may be elected again. The watcher preserves its files if a copy replaces them.
+    if seen.is_elected()
+        && successor.is_none()
+        && !running
+        && stale_primary::keep_pinned(&workload).await
+    {
+        return Ok(());
+    }
     let kept =
         stale_primary::preserve(&workload, ctx.require_credentials()?, running, successor).await;
     if let Err(error) = &kept

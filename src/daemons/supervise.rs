@@ -3,7 +3,7 @@
 use std::{path::Path, process::Stdio, time::Duration};
 
 use anyhow::Context as _;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::{
     process::Command,
     signal::unix::{SignalKind, signal},
@@ -18,6 +18,9 @@ use workload::Service;
 /// Environment variable that is only set for the child. It contains the ID of the parent process.
 const CHILD: &str = "VALKEY_OPERATOR_WATCH_PARENT";
 
+/// The service whose child that is. A service that the watcher starts inherits both variables.
+const CHILD_OF: &str = "VALKEY_OPERATOR_CHILD_OF";
+
 /// Runs `work` in a child process, which is started as `service` with `file`, until SIGTERM.
 ///
 /// # Errors
@@ -28,7 +31,13 @@ pub async fn run(
     file: &Path,
     work: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    if std::env::var_os(CHILD).is_some() {
+    let is_inherited = std::env::var_os(CHILD_OF).is_some_and(|it| it != service.name());
+    if std::env::var_os(CHILD).is_some() && !is_inherited {
+        if service == Service::Gateway {
+            // A gateway that hangs would not notice the end of its parent, and would keep its ports.
+            set_parent_process_death_signal(Some(Signal::KILL))
+                .context("cannot tie the gateway to its parent process")?;
+        }
         return work.await;
     }
     let mut terminated = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
@@ -44,6 +53,7 @@ pub async fn run(
                 file.as_os_str(),
             ])
             .env(CHILD, std::process::id().to_string())
+            .env(CHILD_OF, service.name())
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .spawn()

@@ -8,8 +8,9 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use crate::unit::limits::GATEWAY_STATE_LASTS;
 use planner::durable::{Orders, Voter, Voters};
-use workload::Kind;
+use workload::{Kind, machine};
 
 /// The gateway's configuration. The file contains passwords, so only the charm's user can read it.
 ///
@@ -37,9 +38,13 @@ pub(crate) struct GatewayFile {
     pub credentials: BTreeMap<String, String>,
 }
 
-/// What the gateway reports, at most once a second.
+/// What the gateway reports: once a second, and whenever anything but its counters changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "facts that are independent of each other"
+)]
 pub struct GatewayState {
     /// The [`crate::unit::limits::GATEWAY_REVISION`] of its program.
     pub revision: u32,
@@ -57,6 +62,31 @@ pub struct GatewayState {
     pub durable: bool,
     /// Its counters.
     pub counters: Counters,
+    /// When it wrote this, in seconds since the machine's boot. A gateway of revision 1 leaves it out.
+    pub at: Option<u64>,
+    /// Whether option `durable-writes` is on.
+    pub wants_durable: bool,
+    /// The round of the latest term that its elector knows.
+    pub term: Option<u64>,
+    /// How many voters could vote and take over, while its server answers.
+    pub available_voters: Option<usize>,
+    /// Why its elector cannot read its record.
+    pub unreadable_record: Option<String>,
+}
+
+impl GatewayState {
+    /// Returns whether the gateway has renewed this lately.
+    pub(crate) fn is_fresh(&self) -> bool {
+        let now = machine::running_time().as_secs();
+        (self.at).is_none_or(|at| now.abs_diff(at) <= GATEWAY_STATE_LASTS.as_secs())
+    }
+}
+
+impl GatewayFile {
+    /// Returns a port on which the gateway listens.
+    pub(crate) fn open_port(&self) -> Option<u16> {
+        Some(self.port?.saturating_add(self.tls_only.into()))
+    }
 }
 
 /// What a gateway has counted since its start.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::unit::{context::unix_now, limits::HISTORY_MAX};
-use planner::{Observation, UnitName, limits::WORD_MAX_BYTES};
+use planner::{Observation, UnitName, durable::Cause, limits::WORD_MAX_BYTES};
 use valkey::{limits::DETECTION_MIN, switchover::SwitchoverRecord};
 use workload::{Backend as _, Workload};
 
@@ -29,8 +29,11 @@ pub struct Entry {
     pub to: String,
     /// Whether the change was planned; unknown if the units only observed it.
     pub planned: Option<bool>,
-    /// How the role moved, for example `server-failover`, or `sentinel` for a failover.
+    /// Who moved the role, and how: for example `server-failover`, `sentinel`, `watcher` or `election`.
     pub path: String,
+    /// Why, if the one who moved it has said so.
+    #[serde(default)]
+    pub reason: Option<String>,
     /// How long writes were paused, in milliseconds. For an observed change, this is [`Promotion::silence_ms`].
     pub pause_ms: Option<u64>,
     /// Bytes of writes that the old primary had and the new one did not; unknown if the old primary was gone.
@@ -77,6 +80,9 @@ pub struct Promotion {
     pub at: u64,
     /// Milliseconds from the failure of the old primary, or its last data, to the promotion.
     pub silence_ms: u64,
+    /// Whether the watcher has promoted the server itself.
+    #[serde(default)]
+    pub by_watcher: bool,
 }
 
 impl Entry {
@@ -91,6 +97,7 @@ impl Entry {
         [&self.from, &self.to, &self.path]
             .into_iter()
             .chain(&self.kept)
+            .chain(&self.reason)
             .all(|text| text.len() <= WORD_MAX_BYTES && !text.contains(char::is_control))
     }
 
@@ -110,6 +117,14 @@ impl Entry {
                 .ok()
                 .and_then(|path| path.as_str().map(str::to_owned))
                 .unwrap_or_default(),
+            reason: Some(
+                if planned {
+                    Cause::Switchover
+                } else {
+                    Cause::Lost
+                }
+                .to_string(),
+            ),
             pause_ms: Some(record.phases.pause_ms),
             lost_bytes: record
                 .old_offset
@@ -153,11 +168,13 @@ impl Entry {
         let loss = |it: &Self| (it.kept.clone(), it.lost_writes, it.lost_bytes);
         let loss = loss(self).max(loss(other));
         let number = self.number.max(other.number);
+        // An older unit passes the report on without its reason.
+        let reason = self.reason.clone().max(other.reason.clone());
         if course(other) > course(self) {
             self.clone_from(other);
         }
         (self.kept, self.lost_writes, self.lost_bytes) = loss;
-        self.number = number;
+        (self.number, self.reason) = (number, reason);
     }
 }
 
@@ -191,7 +208,9 @@ fn connected(entries: Vec<Entry>) -> Vec<Entry> {
                 continue;
             }
             entry.from.clone_from(&before.to);
-            OBSERVED.clone_into(&mut entry.path);
+            if entry.path != ELECTION {
+                OBSERVED.clone_into(&mut entry.path);
+            }
         }
         changes.push(entry);
     }
@@ -200,6 +219,9 @@ fn connected(entries: Vec<Entry>) -> Vec<Entry> {
 
 /// Path of a change that no unit has made itself.
 const OBSERVED: &str = "sentinel";
+
+/// Path of a change that the electors have made.
+const ELECTION: &str = "election";
 
 fn parse(bytes: &[u8]) -> Vec<Entry> {
     serde_json::from_slice::<Vec<serde_json::Value>>(bytes)
@@ -287,24 +309,51 @@ async fn observed(workload: &Workload, seen: &Observation, last: Option<&Entry>)
             at: seen.now,
             from: last.map(|last| last.to.clone()).unwrap_or_default(),
             to: primary.to_string(),
-            path: last.map_or("founded", |_| OBSERVED).to_owned(),
+            path: match last {
+                None => "founded",
+                Some(_) if seen.is_elected() => ELECTION,
+                Some(_) => OBSERVED,
+            }
+            .to_owned(),
             epoch: seen.epoch(),
             ..Entry::default()
         },
     };
     report.lost_bytes = report.lost_bytes.or_else(|| lost_bytes(seen, &primary));
-    if primary == seen.me
-        && report.pause_ms.is_none()
-        && let Ok(Some(bytes)) = workload.read(&workload.layout().promotion()).await
-        && let Ok(promotion) = serde_json::from_slice::<Promotion>(&bytes)
-        && seen
-            .server(&primary)
-            .is_some_and(|server| server.history == promotion.history)
+    if let Some(server) = seen.server(&primary).filter(|_| primary == seen.me) {
+        add_promotion(workload, seen, &server.history, &mut report).await;
+    }
+    Some(report)
+}
+
+/// Adds what only the new primary knows: how long the change took, who made it, and why. `id` is its replication id.
+async fn add_promotion(workload: &Workload, seen: &Observation, id: &str, report: &mut Entry) {
+    let bytes = workload.read(&workload.layout().promotion()).await;
+    let promotion = bytes
+        .ok()
+        .flatten()
+        .and_then(|it| serde_json::from_slice::<Promotion>(&it).ok());
+    let promotion = promotion.filter(|it| it.history == id);
+    let record = seen.local.term_record.as_ref();
+    let elected = record.filter(|it| it.office().is_some_and(|term| term.history == id));
+    let promoter = match elected.and_then(|it| it.cause) {
+        Some(cause) => Some((ELECTION, cause)),
+        None => {
+            (promotion.as_ref()).and_then(|it| it.by_watcher.then_some(("watcher", Cause::Lost)))
+        }
+    };
+    if let Some((path, cause)) = promoter.filter(|_| !report.from.is_empty()) {
+        path.clone_into(&mut report.path);
+        report.planned = Some(cause == Cause::Switchover);
+        report.reason = Some(cause.to_string());
+    }
+    // The unit that runs a switchover measures its pause more exactly.
+    if let Some(promotion) =
+        promotion.filter(|_| report.pause_ms.is_none() && report.planned != Some(true))
     {
         report.at = promotion.at;
         report.pause_ms = Some(promotion.silence_ms);
     }
-    Some(report)
 }
 
 /// Links preserved data sets to the changes that replaced this unit as the primary.

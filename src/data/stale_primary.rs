@@ -158,7 +158,8 @@ async fn replica(
     if !info.is_synced_replica() {
         return Ok(false);
     }
-    if continues(info, &held.history) {
+    // After two changes of the primary, the server no longer names that id. A full copy would have replaced its files.
+    if continues(info, &held.history) || workload.pin().await? == Pin::Pinned {
         workload.unpin().await?;
         return Ok(false);
     }
@@ -312,6 +313,14 @@ async fn continues_pinned(workload: &Workload, history: &str) -> bool {
                 && workload.confirm_pin().await.is_ok()
         }
         Ok(Pin::Nothing) | Err(_) => false,
+    }
+}
+
+/// Pins the latest files of a primary that has stopped. Returns false if they are not those of the pinned data set.
+pub(crate) async fn keep_pinned(workload: &Workload) -> bool {
+    match workload.pinned::<StalePrimary>().await {
+        Ok(Some(held)) => continues_pinned(workload, &held.history).await,
+        Ok(None) | Err(_) => false,
     }
 }
 

@@ -1,16 +1,34 @@
 //! The records for durable writes that lie next to the data, and the statements in the servers.
 
+use std::path::Path;
+
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use serde::de::DeserializeOwned;
 
 use crate::unit::context::{Context, PRIVATE};
 use planner::{
-    durable::{Era, Loaded, Record, Start, Statement, Voters},
+    durable::{Era, Loaded, Record, Start, Statement, Voters, format},
     peer_data::Position,
     starting::Source,
 };
 use workload::{Backend as _, DataPresence, Workload, machine};
 
-use super::{gateway_files::read, position};
+use super::position;
+
+/// Reads the elector's record, or that of the server's last start; `None` if there is no such file.
+///
+/// # Errors
+///
+/// When the file exists and cannot be read. That is no sign of a lost disk.
+pub(crate) async fn load<T: DeserializeOwned>(path: &Path) -> anyhow::Result<Option<T>> {
+    let bytes = workload::read(path).await?;
+    Ok(bytes.map(|it| format::decode(&it)).transpose()?)
+}
+
+/// Reads a record for somebody who only reports it. The elector says so if it is unreadable.
+async fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    load(path).await.ok()?
+}
 
 /// Returns the elector's record, unless it is void.
 pub(crate) async fn record(ctx: &Context) -> Option<Record> {
@@ -84,17 +102,36 @@ pub(crate) async fn record_start(
         }),
     };
     Ok(workload
-        .write(&path, &serde_json::to_vec(&start)?, PRIVATE)
+        .write(&path, &format::encode(&start), PRIVATE)
         .await?)
 }
 
 /// Returns a statement in the letters that the server's setting takes.
 pub(crate) fn encode(statement: &Statement) -> String {
-    URL_SAFE_NO_PAD.encode(serde_json::to_vec(statement).unwrap_or_default())
+    URL_SAFE_NO_PAD.encode(format::encode(statement))
 }
 
 /// Reads a statement from its setting; `None` if the server has no statement.
 #[must_use]
 pub fn decode(text: &str) -> Option<Statement> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
+    format::decode(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
+}
+
+/// The last statement of a server. It is decoded only when its text changes.
+#[derive(Default)]
+pub(crate) struct StatementCache(String, Option<Statement>);
+
+impl StatementCache {
+    /// Returns the statement in the setting's `text`.
+    pub(crate) fn read(&mut self, text: &str) -> Option<&Statement> {
+        if self.0 != text {
+            *self = Self(text.to_owned(), decode(text));
+        }
+        self.last()
+    }
+
+    /// Returns the statement that was read last.
+    pub(crate) const fn last(&self) -> Option<&Statement> {
+        self.1.as_ref()
+    }
 }

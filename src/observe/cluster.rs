@@ -6,6 +6,7 @@ use futures::future::{join, join_all};
 use tracing::info;
 
 use crate::{
+    data::terms,
     settings,
     tls::peer_tls,
     unit::{
@@ -16,6 +17,7 @@ use crate::{
 };
 use planner::{
     UnitName,
+    durable::Elector,
     facts::Consensus,
     observation::{
         Attached, Impairment, Intent, Known, Lease, Monitor, Observation, Progress, Role, Seen,
@@ -26,6 +28,7 @@ use valkey::{
     Credentials, PrimaryView, ReplicaView, ServerClient, ServerInfo,
     configuration::{SERVE_STALE, TLS_REPLICATION},
     connection_limit::Connections,
+    durable::STATEMENT,
     server_info::Role as ServerRole,
 };
 
@@ -224,7 +227,12 @@ async fn server(
     let client = server_client(host, credentials).await?;
     let info = client.info().await?;
     let loading = info.loading.is_some();
-    let mut asked = vec!["min-replicas-to-write", "replica-priority", SERVE_STALE];
+    let mut asked = vec![
+        "min-replicas-to-write",
+        "replica-priority",
+        SERVE_STALE,
+        STATEMENT,
+    ];
     asked.extend(settings.iter().filter(|name| **name != SERVE_STALE));
     // A server that is loading its data only answers `INFO`.
     let mut values: BTreeMap<String, String> = if loading {
@@ -248,7 +256,10 @@ async fn server(
         client.keyspace().await?
     };
     let keys = keyspace.values().copied().fold(0, u64::saturating_add);
+    let statement = values.remove(STATEMENT).and_then(|it| terms::decode(&it));
+    let elector = Elector::of(statement.as_ref(), info.uptime_s);
     let mut summary = summary(info, keys);
+    summary.elector = elector;
     summary.last_database = keyspace.into_keys().next_back();
     summary.skipped_files = values.get(SERVE_STALE).is_some_and(|it| it == "no");
     summary.min_replicas = min_replicas;
@@ -308,6 +319,7 @@ fn summary(info: ServerInfo, keys: u64) -> Server {
         last_database: None,
         large: info.used_memory_bytes > SLOW_TO_LOAD_BYTES,
         skipped_files: false,
+        elector: None,
         version: info.version.map(|version| version.to_string()),
         full: info.connections.is_some_and(Connections::is_full),
     }

@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     apply,
     data::gateway_files::{GatewayFile, GatewayState, read},
+    settings,
     unit::{
         connections::server_client,
         context::Context,
@@ -16,7 +17,7 @@ use crate::{
 use juju::hook_tools::PortRange;
 use planner::{
     Intent, Observation,
-    durable::{self, Orders, Promise, Voters},
+    durable::{self, Log, Orders, Promise, Voters},
     observation::{Storage, Unit},
     peer_data::{UnitData, UnitState},
 };
@@ -43,11 +44,18 @@ pub(super) async fn reconcile(ctx: &mut Context, seen: &Observation) -> anyhow::
 
     let mut notes = Vec::new();
     let is_ready = is_ready(ctx).await;
-    // Its trouble is known from the beginning of this hook.
+    // `prepare` has already reported this error.
     let _ = configure(ctx, &Intent::Reconcile, is_ready).await;
     let state = await_state(ctx).await;
     let trouble = state.as_ref().and_then(|it| it.trouble.as_ref());
     notes.extend(trouble.map(|it| Note::blocking(format!("the gateway {it}")).until_solved()));
+    let unreadable = state.as_ref().and_then(|it| it.unreadable_record.as_ref());
+    notes.extend(unreadable.map(|why| {
+        let text = format!(
+            "cannot read term.json on the storage: {why}; repair it, or delete it to rejoin once all members answer"
+        );
+        Note::blocking(text).until_solved()
+    }));
     let is_member = ctx.juju.mine.state == UnitState::Member;
     let port = state
         .as_ref()
@@ -116,6 +124,7 @@ async fn configure(ctx: &Context, intent: &Intent, is_ready: Option<bool>) -> an
     let before = read::<GatewayFile>(&layout.gateway_file()).await;
     let was_ready = before.is_some_and(|it| it.orders.ready && it.orders.era == orders.era);
     orders.ready = ctx.is_elected && is_ready.unwrap_or(was_ready);
+    orders.log = Log::of(&settings::wanted(ctx).await.runtime);
     let file = GatewayFile {
         unit: juju.me.to_string(),
         address: juju.address.clone(),

@@ -38,6 +38,8 @@ pub(super) fn host_in(address: &str) -> Option<String> {
 pub(crate) struct Endpoints {
     pub(super) primary: String,
     pub(super) replicas: String,
+    /// Whether `replicas` lacks a member that is not in sync.
+    pub(super) lacks_replica: bool,
     pub(super) sentinels: String,
     pub(super) gateways: String,
     pub(super) version: String,
@@ -84,6 +86,7 @@ impl Endpoints {
                 .map(|port| list(&mut members.iter().filter(has_gateway), port))
                 .unwrap_or_default(),
             replicas: list(&mut members.iter().filter(in_sync), port),
+            lacks_replica: members.iter().any(|it| *it != primary && !in_sync(&it)),
             sentinels: list(&mut sentinels.iter(), sentinel_port),
             version: seen.version_of(&primary).unwrap_or_default().to_owned(),
         };

@@ -12,7 +12,9 @@ use crate::{
 };
 use juju::hook_tools::{Status, StatusKind};
 use planner::{
-    Observation, Plan, Reason, Severity, UnitName, invariants,
+    Observation, Plan, Reason, Severity, UnitName,
+    durable::Promise,
+    invariants,
     numbers::majority,
     observation::{Lease, Role},
     peer_data::{LockPurpose, UnitState},
@@ -343,10 +345,10 @@ fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
         (None, None) => (StatusKind::Active, None),
     };
     let works = primary.map_or_else(|| "no primary".to_owned(), |it| format!("primary {it}"));
-    match rest {
-        Some(rest) => Status::new(kind, format!("{works}; {rest}")),
-        None => Status::new(kind, works),
-    }
+    let durable = Some(seen.promise()).filter(|it| *it != Promise::Off && !members.is_empty());
+    let parts = [Some(works), rest, durable.map(|it| it.to_string())];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    Status::new(kind, parts.join("; "))
 }
 
 /// Returns the application's status when the leader leaves and other units stay.

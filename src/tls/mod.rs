@@ -28,9 +28,11 @@ use crate::unit::{
     note::{Note, Recheck},
 };
 use planner::{Observation, peer_data::UnitState};
+use workload::{Backend as _, Workload};
 
 use self::{
     authority::{ensure_authority, other_authorities, publish_issuer},
+    certificate::Certificate,
     server::{is_wanted, serve, stop},
 };
 
@@ -40,6 +42,20 @@ pub use self::{deadline::deadline, server::files_for_start};
 // Earlier releases had these here.
 #[doc(hidden)]
 pub use crate::former_paths::tls::*;
+
+/// Returns the certificates of this unit's server and of its authority, while it serves TLS.
+pub(crate) async fn certificates(ctx: &Context, workload: &Workload) -> [Option<Certificate>; 2] {
+    if !ctx.juju.mine.tls {
+        return [None, None];
+    }
+    let file = workload.read(&workload.layout().server_certificate()).await;
+    let own = ctx.juju.app_wanted.tls.as_ref().map(|tls| &tls.authority);
+    let authority = ctx.juju.mine.issued_by.as_ref().or(own);
+    [
+        (file.ok().flatten()).and_then(|file| Certificate::read(&String::from_utf8_lossy(&file))),
+        authority.and_then(|text| Certificate::read(text)),
+    ]
+}
 
 /// Makes the local server accept connections with TLS, or stop it, as the options say.
 ///

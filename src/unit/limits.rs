@@ -525,12 +525,12 @@ pub const IMPORT_COPIES_MAX: u64 = 10;
 // --- Gateway --------------------------------------------------------------------------------
 
 /// Raise this when a refresh has to restart running gateways. That cuts their connections, so others leave them alone.
-pub const GATEWAY_REVISION: u32 = 1;
+pub const GATEWAY_REVISION: u32 = 2;
 
 /// Interval at which a gateway reads its file, and asks the servers and the local Sentinel.
 pub const GATEWAY_PERIOD: Duration = Duration::from_millis(100);
 
-/// The same while the primary changes. An election takes about five rounds.
+/// The same right after news of a change of primary. An election takes about five rounds.
 pub const GATEWAY_HURRIED_PERIOD: Duration = Duration::from_millis(4);
 
 /// How long a gateway hurries after the last news.
@@ -582,3 +582,19 @@ pub const GATEWAY_REQUEST_LASTS: Duration = Duration::from_secs(4);
 
 /// How long a hook waits for the gateway to report on a new port.
 pub const GATEWAY_START_LIMIT: Duration = Duration::from_secs(3);
+
+/// For how long a gateway's state shows that the gateway works. It renews the state once a second.
+pub(crate) const GATEWAY_STATE_LASTS: Duration = Duration::from_secs(3);
+
+/// How long a reply through a gateway may take before the gateway counts as hanging. With [`GATEWAY_STATE_LASTS`] and a
+/// restart, this stays below 10 s.
+pub(crate) const GATEWAY_REPLY_LIMIT: Duration = Duration::from_millis(1_500);
+
+/// Interval at which an elector finds out whether its storage takes writes, and whether its server is paused.
+pub(crate) const ELECTOR_CHECKUP_PERIOD: Duration = Duration::from_secs(1);
+
+/// How long a server has to hold back a write to count as paused. A switchover pauses it for milliseconds.
+pub(crate) const PAUSE_NOTICED: Duration = Duration::from_millis(800);
+
+/// How long a switchover waits for its target to show that it can write to its storage.
+pub(crate) const TARGET_CHECK_LIMIT: Duration = Duration::from_secs(3);

@@ -1,5 +1,5 @@
-//! Durable writes on real servers in network namespaces. Each case also runs without the option, and must lose writes
-//! then.
+//! Durable writes on real servers in network namespaces. Storms, cuts and lost machines also run without the option, and
+//! must lose writes then.
 //!
 //! `CHAOS_SEED` sets the seed of the storms, and `CHAOS_ROUNDS` the number of faults of the other cases.
 
@@ -17,7 +17,7 @@ use std::{
 
 use rustix::process::Signal;
 use testkit::{
-    gateway,
+    gateway, hooks,
     model::{A_UNIT, Model, Unit, number},
     oracles, timing,
     wire::Reply,
@@ -25,7 +25,7 @@ use testkit::{
 
 use crate::{
     history,
-    net::{Action, CLIENT, Direction, Namespace, v4},
+    net::{Action, CLIENT, Direction, Namespace, SmallDisk, v4},
     world::{World, signal_if_there},
 };
 
@@ -42,11 +42,17 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-fn deployed(case: &'static str, units: usize, durable: bool) -> World {
+/// Size in MiB of a disk that a case fills.
+const DISK: u32 = 160;
+
+/// The detection time for a silent server, and the 5 s that the guarantees allow after it.
+const SERVICE_BACK: Duration = Duration::from_secs(10);
+
+fn deployed(case: &'static str, units: usize, durable: bool, disk_mib: Option<u32>) -> World {
     let world = World::quiet(
         case,
         units,
-        None,
+        disk_mib,
         if durable {
             &gateway::DURABLE
         } else {
@@ -91,19 +97,55 @@ fn in_sync(model: &Model) -> Unit {
             .then(|| primary.clone())
             .ok_or(info)
     });
-    // The electors notice it.
-    sleep(Duration::from_millis(500));
+    model.wait_until("the electors have noticed it", A_UNIT, || {
+        let state = gateway::state(model, &primary.name);
+        let have = state["wants_durable"] == false || state["available_voters"] == count;
+        have.then_some(()).ok_or(state.to_string())
+    });
     primary
 }
 
-/// Begins one fault on `unit`. Returns the processes that it has stopped, and whether it has killed a server.
+/// Waits until any gateway answers a command without an error.
+fn answered(world: &World, command: &[&str]) -> Reply {
+    let units = world.model.units();
+    world.model.wait_until("a gateway answers", A_UNIT, || {
+        let replies = units.iter().filter_map(|unit| {
+            let wire = gateway::connect(&world.model, unit, Duration::from_millis(300));
+            wire.and_then(|mut it| it.call(command)).ok()
+        });
+        let mut answers = replies.filter(|reply| reply.refusal().is_none());
+        answers.next().ok_or("none does".to_owned())
+    })
+}
+
+/// The faults that last.
+#[derive(Default)]
+struct Faults {
+    stopped: Vec<i32>,
+    full_disks: Vec<usize>,
+    /// Servers that have crashed since all were in sync.
+    crashes: usize,
+}
+
+impl Faults {
+    fn heal(&mut self, world: &mut World) {
+        world.net.heal();
+        self.stopped.drain(..).for_each(World::wake);
+        for disk in self.full_disks.drain(..) {
+            world.disks[disk].clear();
+        }
+    }
+}
+
+/// Begins one fault on `unit`. Only a minority crashes.
 fn strike(
     world: &mut World,
     units: &[Unit],
     unit: &Unit,
-    may_crash: bool,
+    faults: &mut Faults,
     rng: &mut fastrand::Rng,
-) -> (Vec<i32>, bool) {
+) {
+    let may_crash = faults.crashes < units.len() / 2;
     let action = [Action::Drop, Action::Reject][rng.usize(0..2)];
     let direction = [
         Direction::Both,
@@ -119,7 +161,8 @@ fn strike(
             .flat_map(|it| world.processes(unit, it))
             .collect()
     };
-    let kind = rng.u8(0..10);
+    let kind = rng.u8(0..if world.disks.is_empty() { 10 } else { 13 });
+    let disk = usize::try_from(number(&unit.name)).unwrap();
     println!(
         "  {}: fault {kind} ({action:?}, {direction:?}, {}, {service}, may crash: {may_crash})",
         unit.name, other.name
@@ -127,13 +170,13 @@ fn strike(
     let (targets, signal) = match kind {
         0..=2 => {
             world.cut(unit, direction, action);
-            return (Vec::new(), false);
+            return;
         }
         3 if other.name != unit.name => {
             world
                 .net
                 .cut(v4(unit.address), &[v4(other.address)], direction, action);
-            return (Vec::new(), false);
+            return;
         }
         4 | 5 if may_crash => (processes(&["server"]), Signal::KILL),
         // The parents start them again.
@@ -145,6 +188,14 @@ fn strike(
             Signal::KILL,
         ),
         7 => (processes(&[service]), Signal::STOP),
+        // Nothing ends this but the watcher.
+        10 => return signal_if_there(processes(&["gateway"]).pop(), Signal::STOP),
+        // A replica that cannot write its log exits.
+        11 | 12 if may_crash && !faults.full_disks.contains(&disk) => {
+            faults.crashes += 1;
+            faults.full_disks.push(disk);
+            return world.disks[disk].fill();
+        }
         _ => (
             processes(&["server", "sentinel", "watch", "gateway"]),
             Signal::STOP,
@@ -153,20 +204,28 @@ fn strike(
     for process in &targets {
         signal_if_there(Some(*process), signal);
     }
-    (
-        if signal == Signal::STOP {
-            targets
-        } else {
-            Vec::new()
-        },
-        matches!(kind, 4 | 5) && may_crash,
-    )
+    if signal == Signal::STOP {
+        faults.stopped.extend(targets);
+    }
+    faults.crashes += usize::from(matches!(kind, 4 | 5) && may_crash);
 }
 
-/// Runs bursts of faults that overlap, and returns what Porcupine says. Only a minority crashes in each burst.
+/// Begins a planned operation, which then meets the faults of a burst. The unit that joins leaves again.
+fn begin_operation(model: &Model, burst: usize, units: usize) {
+    match burst {
+        1 | 6 => drop(model.juju(&["run", "valkey/leader", "switchover", "--background"])),
+        2 => model.configure(&[("io-threads", "2")]),
+        4 => model.add_units(1),
+        5 => model.remove_units(&[&format!("valkey/{units}")]),
+        _ => {}
+    }
+}
+
+/// Runs bursts of faults that overlap, and returns what Porcupine says. With the option, disks fill up, gateways hang and
+/// planned operations run, too, and after every other burst one fault stays until writes work again.
 fn storm(units: usize, durable: bool) -> String {
     let seed = variable("CHAOS_SEED", 1);
-    let mut world = deployed("durable_storm", units, durable);
+    let mut world = deployed("durable_storm", units, durable, durable.then_some(DISK));
     let (all, password) = (world.model.units(), world.model.passwords().server.clone());
     let (zero, stop, mut rng) = (
         Instant::now(),
@@ -185,33 +244,56 @@ fn storm(units: usize, durable: bool) -> String {
             })
             .collect();
         for burst in 0..8 {
-            let (primary, mut stopped, mut crashes) = (in_sync(&world.model), Vec::new(), 0);
+            let (primary, mut faults) = (in_sync(&world.model), Faults::default());
             println!(
                 "burst {burst} after {:.1?}: {} is the primary",
                 zero.elapsed(),
                 primary.name
             );
+            // A unit that joins or leaves may be the primary, and is left alone.
+            let first = all
+                .iter()
+                .find(|it| it.name == primary.name)
+                .unwrap_or(&all[0]);
+            if durable {
+                begin_operation(&world.model, burst, units);
+            }
             for fault in 0..rng.usize(2..=units + 1) {
                 let unit = if fault == 0 {
-                    &primary
+                    first
                 } else {
                     &all[rng.usize(0..units)]
                 };
-                let (processes, has_ended) =
-                    strike(&mut world, &all, unit, crashes < units / 2, &mut rng);
-                stopped.extend(processes);
-                crashes += usize::from(has_ended);
+                strike(&mut world, &all, unit, &mut faults, &mut rng);
                 sleep(Duration::from_millis(
                     [20, 1_000, 2_100, 3_500][rng.usize(0..4)] + rng.u64(0..300),
                 ));
                 // Half of the faults make way for the next one.
                 if rng.bool() {
-                    world.net.heal();
-                    stopped.drain(..).for_each(World::wake);
+                    faults.heal(&mut world);
                 }
             }
-            world.net.heal();
-            stopped.into_iter().for_each(World::wake);
+            faults.heal(&mut world);
+            if durable {
+                world
+                    .model
+                    .settled(units + usize::from(burst == 4), A_UNIT * 3);
+            }
+            if durable && burst % 2 == 1 {
+                let (primary, mut faults) = (in_sync(&world.model), Faults::default());
+                strike(&mut world, &all, &primary, &mut faults, &mut rng);
+                let begun = Instant::now();
+                // A full disk only shows with the next block that is written.
+                for _ in 0..3 {
+                    answered(&world, &["SET", "probe", &"x".repeat(5_000)]);
+                }
+                timing::at_most(
+                    "a fault that stays stops writes for",
+                    begun.elapsed(),
+                    SERVICE_BACK,
+                );
+                faults.heal(&mut world);
+            }
         }
         world.model.settled(units, A_UNIT * 3);
         drop(stopping);
@@ -252,6 +334,60 @@ fn the_storm_on_three_units_is_not_without_the_option() {
 #[test]
 fn the_storm_on_five_units_is_not_without_the_option() {
     assert!(storm(5, false).starts_with("not linearizable"));
+}
+
+#[test]
+fn a_switchover_avoids_a_replica_whose_disk_has_just_filled_up() {
+    // With snapshots alone, the server does not notice.
+    let options = [&gateway::DURABLE[..], &[("persistence", "rdb")]].concat();
+    let world = World::quiet("durable_full_replica", 3, Some(DISK), &options);
+    let before = gateway::durable(&world.model, 3);
+    let (full, healthy) = (&before.replicas[0], &before.replicas[1]);
+    world.disks[usize::try_from(number(&full.name)).unwrap()].fill();
+    let target = format!("target={}", full.name);
+    let refused = world
+        .model
+        .run(&before.primary.name, "switchover", &[&target]);
+    assert!(
+        !refused.completed() && refused.all().contains("storage"),
+        "{}",
+        refused.all()
+    );
+    assert_eq!(
+        oracles::primaries(&world.model)[0].name,
+        before.primary.name
+    );
+
+    hooks::says(
+        &world.model,
+        &healthy.name,
+        &[&full.name, "cannot vote: its storage is full"],
+    );
+    let moved = world.model.run(&before.primary.name, "switchover", &[]);
+    assert!(moved.completed(), "{}", moved.all());
+    assert_eq!(oracles::primaries(&world.model)[0].name, healthy.name);
+    answered(&world, &["SET", "k", "v"]);
+}
+
+#[test]
+fn reads_go_on_while_all_disks_are_full() {
+    let world = deployed("durable_full_disks", 3, true, Some(DISK));
+    let term = || gateway::state(&world.model, &world.primary.name)["term"].take();
+    let before = term();
+    answered(&world, &["SET", "k", "v"]);
+    world.disks.iter().for_each(SmallDisk::fill);
+    let mut wire = gateway::connect(&world.model, &world.replicas[0], A_UNIT).unwrap();
+    wire.call(&["SET", "large", &"x".repeat(20_000)]).unwrap();
+    // After the detection time, a primary with a full disk would make way.
+    let begun = Instant::now();
+    while begun.elapsed() < SERVICE_BACK {
+        assert_eq!(wire.call(&["GET", "k"]).unwrap().text().unwrap(), "v");
+        sleep(Duration::from_millis(100));
+    }
+    assert!(wire.call(&["SET", "k", "w"]).unwrap().refusal().is_some());
+    assert_eq!(term(), before);
+    world.disks.iter().for_each(SmallDisk::clear);
+    answered(&world, &["SET", "k", "w"]);
 }
 
 /// Writes that each client has on their way.
@@ -305,7 +441,7 @@ fn under_load(
     durable: bool,
     fault: impl Fn(&mut World, &Unit, u64),
 ) -> (u64, Duration) {
-    let mut world = deployed(case, 3, durable);
+    let mut world = deployed(case, 3, durable, None);
     let (password, rounds) = (
         world.model.passwords().server.clone(),
         variable("CHAOS_ROUNDS", 4),

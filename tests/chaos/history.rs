@@ -104,17 +104,39 @@ fn operate(
         "write" => wire.call(&["SET", &key, value]),
         _ => wire.call(&["EVAL", SWAP, "1", &key, expected, value]),
     };
-    let Ok(reply) = reply else {
-        return ((kind != "read").then_some(operation), false);
+    let reply = match reply {
+        Ok(Reply::Refused(ref why)) if had_no_effect(why) => return (None, true),
+        Ok(Reply::Refused(_)) | Err(_) => {
+            return ((kind != "read").then_some(operation), reply.is_ok());
+        }
+        Ok(reply) => reply,
     };
     operation["end"] = now().into();
     match reply {
-        Reply::Refused(_) => return (None, true),
         Reply::Number(swapped) => operation["swapped"] = (swapped == 1).into(),
         read if kind == "read" => operation["value"] = read.text().unwrap_or_default().into(),
         _ => {}
     }
     (Some(operation), true)
+}
+
+/// Returns whether an error is one with which a server refuses a command before it runs. After any other, the operation
+/// may have happened.
+fn had_no_effect(error: &str) -> bool {
+    let code = error
+        .trim_start_matches('-')
+        .split(' ')
+        .next()
+        .unwrap_or_default();
+    [
+        "NOREPLICAS",
+        "READONLY",
+        "MISCONF",
+        "LOADING",
+        "MASTERDOWN",
+        "BUSY",
+    ]
+    .contains(&code)
 }
 
 /// Returns what Porcupine says about a history.

@@ -291,6 +291,7 @@ impl World for Modelled {
     async fn server(&mut self, unit: usize) -> Option<ServerState> {
         let facts = self.facts(unit).filter(|facts| !facts.loading)?;
         Some(ServerState {
+            id: facts.history.clone(),
             follows: facts.follows.map(|of| self.number(&of)),
             link_up: facts.link_up,
             streams: facts

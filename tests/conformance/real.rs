@@ -442,6 +442,7 @@ impl World for Real {
             return None;
         }
         Some(ServerState {
+            id: info.replid.clone(),
             follows: (info.role == Role::Replica)
                 .then(|| info.follows().map_or(usize::MAX, |of| self.number(of))),
             link_up: info.link.as_ref().is_none_or(|link| link.up),

@@ -75,6 +75,8 @@ pub enum Do {
     Epoch,
     /// Records which kinds of copies a server's process has sent since the last such step: `partial`, `full`.
     Copies(usize),
+    /// Records whether a server has `the same` replication id as at the last such step, or `another`.
+    Id(usize),
     /// Writes to a server without pause until it refuses; records how long that took.
     WriteUntilRefused(usize, u64),
 }
@@ -109,6 +111,7 @@ pub enum Cond {
 /// The state of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerState {
+    pub id: String,
     pub follows: Option<usize>,
     pub link_up: bool,
     pub streams: usize,
@@ -245,7 +248,7 @@ async fn epoch(world: &mut impl World) -> u64 {
 pub async fn run(name: &str, world: &mut impl World, steps: &[Do]) -> Vec<(Do, Value)> {
     let mut results = Vec::new();
     let mut last_epoch = epoch(world).await;
-    let mut copies = Vec::new();
+    let (mut copies, mut last_id) = (Vec::new(), None);
     for unit in 0..world.units() {
         copies.push(
             world
@@ -296,6 +299,11 @@ pub async fn run(name: &str, world: &mut impl World, steps: &[Do]) -> Vec<(Do, V
             } else {
                 "no"
             }),
+            Do::Id(unit) => {
+                let id = world.server(unit).await.map(|state| state.id);
+                let is_same = std::mem::replace(&mut last_id, id) == last_id;
+                text(if is_same { "the same" } else { "another" })
+            }
             Do::Missing(unit) => text(if world.missing(unit).await == 0 {
                 "none"
             } else {

@@ -6,9 +6,9 @@ use crate::script::Cond::{
 };
 use crate::script::Do::{
     self, Copies, CutOff, Epoch, Failover, FailoverTo, Freeze, FreezeSentinel, GetAck, Heal,
-    Heartbeat, Hello, Is, Kill, MinReplicas, Misses, Missing, Priority, Quorum, ReplicaOf, Reset,
-    Shutdown, Start, StartEmpty, StartSentinel, StartSnapshot, StopSentinel, Thaw, ThawSentinel,
-    Until, Votes, Wait, Write, WriteLater, WriteUntilRefused, Writes,
+    Heartbeat, Hello, Id, Is, Kill, MinReplicas, Misses, Missing, Priority, Quorum, ReplicaOf,
+    Reset, Shutdown, Start, StartEmpty, StartSentinel, StartSnapshot, StopSentinel, Thaw,
+    ThawSentinel, Until, Votes, Wait, Write, WriteLater, WriteUntilRefused, Writes,
 };
 
 /// Makes Sentinel prefer unit 1 in a failover.
@@ -16,6 +16,16 @@ const PREFER_1: [Do; 2] = [Priority(1, 10), Until(SeesPriority(2, 10), 15_000)];
 
 /// Prevents failovers: on a busy machine a restart may take longer than the detection time.
 const NO_FAILOVER: [Do; 3] = [Quorum(0, 4), Quorum(1, 4), Quorum(2, 4)];
+
+/// Restarts a server as with durable writes, as a replica of itself, and records whether it keeps its replication id.
+const fn restart_detached(unit: usize) -> [Do; 4] {
+    [
+        Shutdown(unit),
+        StartSnapshot(unit, Some(unit)),
+        Until(Replica(unit), 10_000),
+        Id(unit),
+    ]
+}
 
 /// All scripts, each with its name.
 #[allow(clippy::too_many_lines, reason = "a table")]
@@ -41,6 +51,29 @@ pub fn all() -> Vec<(&'static str, Vec<Do>)> {
                 Until(Follows(0, 1), 20_000),
                 Copies(1),
             ]),
+        ),
+        (
+            "a snapshot has a replication id only after a link, or with a backlog",
+            [
+                &[
+                    StopSentinel(0),
+                    StopSentinel(1),
+                    StopSentinel(2),
+                    Writes(0, 5),
+                    Id(1),
+                ][..],
+                &restart_detached(1),
+                // It is promoted without a backlog, and so copies everything to its first replica.
+                &[ReplicaOf(1, None), Id(1)],
+                &restart_detached(1),
+                &[ReplicaOf(1, None), Copies(1), Id(1), ReplicaOf(0, Some(1))],
+                &[Until(Follows(0, 1), 20_000), Copies(1), Id(1)],
+                &restart_detached(1),
+                // A server that has loaded its log has never had a link.
+                &[Kill(2), Start(2, Some(2)), Until(Replica(2), 10_000), Id(2)],
+                &restart_detached(2),
+            ]
+            .concat(),
         ),
         (
             "a replica with priority 0 is never promoted",

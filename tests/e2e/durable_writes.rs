@@ -8,11 +8,10 @@ use std::{
 
 use rustix::process::Signal;
 use testkit::{
-    gateway::{self, DURABLE},
+    gateway::{self, DURABLE, through},
     hooks::{self, signal},
     model::{A_UNIT, Model, Unit, call},
     oracles::Settled,
-    wire::Reply,
     writers::{Kind, Writers},
 };
 
@@ -20,14 +19,6 @@ fn deployed(model: Model, more: &[(&str, &str)]) -> (Model, Settled) {
     model.deploy(3, &[&DURABLE[..], more].concat());
     let settled = gateway::durable(&model, 3);
     (model, settled)
-}
-
-fn through(model: &Model, unit: &Unit, command: &[&str]) -> Reply {
-    model.wait_until("the gateway answers", A_UNIT, || {
-        let reply = gateway::connect(model, unit, A_UNIT).and_then(|mut it| it.call(command));
-        let reply = reply.map_err(|it| it.to_string())?;
-        reply.refusal().map(str::to_owned).map_or(Ok(reply), Err)
-    })
 }
 
 fn since(model: &Model) -> serde_json::Value {

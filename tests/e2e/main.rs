@@ -17,6 +17,7 @@ mod damaged_files;
 mod declared_users;
 mod drift;
 mod durable_writes;
+mod elections;
 mod environment_faults;
 mod example;
 mod false_alarms;

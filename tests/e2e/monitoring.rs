@@ -70,7 +70,8 @@ fn the_alert_rules_pass_their_tests_and_each_has_a_case_and_a_runbook() {
 #[test]
 fn an_agent_gets_targets_rules_and_a_dashboard_whose_panels_have_data() {
     let model = Model::new();
-    model.deploy(3, &[("maxmemory", "256mb"), ("tls", "true")]);
+    let options = [("maxmemory", "256mb"), ("tls", "true")];
+    model.deploy(3, &[&options[..], &testkit::gateway::DURABLE].concat());
     let primary = model.settled(3, A_UNIT * 3).primary;
     assert!(
         scrape(primary.address).is_err(),
@@ -103,10 +104,9 @@ fn an_agent_gets_targets_rules_and_a_dashboard_whose_panels_have_data() {
     queries.extend(queries_of(&configs[0].1["dashboards"][0]));
     for query in queries {
         model.wait_until("a query has data", A_UNIT, || {
-            // For the panel with the errors.
-            let _ = model
-                .server(primary.address)
-                .and_then(|mut it| it.call(&["GET"]));
+            // For the panels with the errors and the barriers.
+            let wire = testkit::gateway::connect(&model, &primary, A_UNIT);
+            let _ = wire.and_then(|mut it| it.call(&["GET"]));
             prometheus.has(&query)
         });
     }

@@ -7,18 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 use testkit::{
     charm,
     drills::IN_FLIGHT,
-    hooks,
-    model::{A_UNIT, Model},
+    gateway, hooks,
+    model::{A_UNIT, Model, Unit},
     oracles,
     programs::{self, newest_valkey},
     rolling::{self, all_run, newest_version},
     timing::{self, PLANNED_GAP},
     wire::info_field,
-    writers::Writers,
+    writers::{Kind, Writers},
 };
 
 /// The system's server.
@@ -52,7 +53,7 @@ impl Program {
 }
 
 /// Deploys three units that run the system's server, with `charm` or the charm under test. Also returns the primary.
-fn deployed(charm: Option<PathBuf>) -> (Program, Model, testkit::model::Unit) {
+fn deployed(charm: Option<PathBuf>) -> (Program, Model, Unit) {
     let program = Program::new(Path::new(SYSTEM_SERVER));
     let mut model = Model::with_server(Some(program.path()));
     if let Some(charm) = charm {
@@ -65,12 +66,7 @@ fn deployed(charm: Option<PathBuf>) -> (Program, Model, testkit::model::Unit) {
 
 /// Refreshes three units to the charm under test and to the newest server, whose version is `newest`, and expects that
 /// `primary` restarts last. Returns the restarts.
-fn upgrade(
-    program: &Program,
-    model: &Model,
-    primary: &testkit::model::Unit,
-    newest: &str,
-) -> rolling::Story {
+fn upgrade(program: &Program, model: &Model, primary: &Unit, newest: &str) -> rolling::Story {
     let ((), story) = rolling::watched(model, || {
         program.replace_with(&newest_valkey());
         refresh(model);
@@ -263,6 +259,60 @@ fn the_second_release_is_refreshed_under_writes_and_survives_an_outage() {
     refresh_from("6ae5203");
 }
 
+#[test]
+fn the_third_release_elects_together_with_this_one_and_survives_a_power_cut() {
+    let mut model = Model::new();
+    model.use_charm(programs::released("13c9772"));
+    model.deploy(
+        3,
+        &[&gateway::DURABLE[..], &[("aof-appendfsync", "always")]].concat(),
+    );
+    let before = gateway::durable(&model, 3);
+    let since = gateway::state(&model, &before.primary.name)["voters"]["since"].take();
+    let mut writers = Writers::start(&model, &[Kind::Gateway; 3]);
+    let (old, file) = (&before.replicas[0], model.state().join("held"));
+    let revision = |unit: &Unit| gateway::state(&model, &unit.name)["revision"].take();
+    std::thread::scope(|scope| {
+        scope.spawn(|| hooks::hold(&model, &old.name, &file));
+        hooks::await_held(&model, &file);
+        refresh(&model);
+        for unit in [&before.primary, &before.replicas[1]] {
+            model.wait_until("its gateway is the new one", A_UNIT, || {
+                let state = gateway::state(&model, &unit.name);
+                (state["available_voters"] == 3)
+                    .then_some(())
+                    .ok_or(state.to_string())
+            });
+        }
+        writers.flowing(&model);
+        // The election needs the votes of an old elector and of a new one.
+        model.handle(&["kill", &before.primary.name]);
+        gateway::through(&model, old, &["PING"]);
+        writers.flowing(&model);
+        assert_eq!([old, &before.replicas[1]].map(revision), [1, 2]);
+        fs::remove_file(&file).unwrap();
+    });
+    model.handle(&["reboot", &before.primary.name]);
+    wait_until_refreshed(&model, 3);
+    gateway::durable(&model, 3);
+    writers.flowing(&model);
+
+    for server in hooks::server_processes(&model) {
+        hooks::signal(server, Signal::STOP);
+    }
+    model.lose_power();
+    let after = gateway::durable(&model, 3);
+    assert_eq!(
+        gateway::state(&model, &after.primary.name)["voters"]["since"],
+        since
+    );
+    writers.flowing(&model);
+    writers.finish();
+    writers
+        .verify(&model, after.primary.address)
+        .expect_lost_at_most(0);
+}
+
 /// Shows that this charm understands what a released one wrote into databags, secrets and files.
 fn refresh_from(commit: &str) {
     let (program, model, _) = deployed(Some(programs::released(commit)));
@@ -329,7 +379,7 @@ fn a_primary_killed_during_a_refresh_does_not_stop_it() {
 }
 
 /// Returns the version that a unit's server reports.
-fn version_of(model: &Model, unit: &testkit::model::Unit) -> String {
+fn version_of(model: &Model, unit: &Unit) -> String {
     let info = model
         .server(unit.address)
         .and_then(|mut wire| wire.call(&["INFO", "server"]))

@@ -130,6 +130,7 @@ fn server(world: &World, viewer: Id, id: Id) -> Seen<Server> {
         last_database: None,
         keys: 1,
         skipped_files: false,
+        elector: None,
         // Only long copies take time in this model.
         large: world.ids().any(copies),
         version: None,

@@ -180,6 +180,15 @@ fn durable_writes_outlast_reboots_without_juju() {
     // systemd starts the gateway again, and it still runs during the switchover before a reboot.
     world.kill_service(&primary.name, "gateway");
     told(&world, &["SET", "told", "before the reboot"]);
+    // So it does when the watcher has ended one that hangs.
+    let hung = world.process(&primary.name, "gateway");
+    world.machines.on(
+        &primary.name,
+        &format!("kill -STOP {hung} $(cat /proc/{hung}/task/{hung}/children)"),
+    );
+    told(&world, &["GET", "told"]);
+    assert_ne!(world.process(&primary.name, "gateway"), hung);
+    gateway::durable(&world.model, 3);
     world.machines.shut_down_next(&primary.name);
     world.reboot_without_agents(&[&primary.name], |world| {
         assert_eq!(world.wait_for_role(&primary, WITHOUT_JUJU), "slave");

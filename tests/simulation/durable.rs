@@ -10,7 +10,7 @@ use testkit::models::{Millis, Reply, ServerCommand, WriteId};
 use valkey_operator::daemons::gateway::Door;
 
 use crate::{
-    Deciders,
+    Deciders, availability,
     juju::Life,
     losses,
     machine::layout,
@@ -30,11 +30,20 @@ pub struct Told {
     /// The writes that must not be lost, and when each was released.
     pub promised: Vec<(WriteId, Millis)>,
     /// Units that have lost their memory and have not caught up since, each with the last time without a primary.
-    forgetful: BTreeMap<u8, Millis>,
+    pub forgetful: BTreeMap<u8, Millis>,
+    /// Those of them that have also lost their disk.
+    pub diskless: BTreeSet<u8>,
     /// The last time at which a gateway released a write.
-    released_at: Millis,
+    pub released_at: Millis,
+    /// When a detached server was promoted.
+    pub elections: Vec<Millis>,
     /// When a departing unit stopped being a voter, by the number of its machine. Electors promote only voters.
     pub retired: BTreeMap<usize, Millis>,
+}
+
+/// Returns the number of the client on the machine of `unit`.
+pub fn client(unit: u8) -> u32 {
+    10 + u32::from(unit)
 }
 
 /// Writes through the gateway of `unit`, as a client on that machine.
@@ -48,7 +57,7 @@ pub async fn write(ctx: &Ctx, unit: u8, door: &Door) {
                     .filter(|_| may_send && world.exists(&primary))?
                     .to_owned();
                 let command = ServerCommand::Write {
-                    client: 10 + u32::from(unit),
+                    client: client(unit),
                 };
                 let Ok(Reply::Written(write)) =
                     world.cluster.server_command(&from, &primary, &command)
@@ -58,10 +67,13 @@ pub async fn write(ctx: &Ctx, unit: u8, door: &Door) {
                 losses::acknowledged(world, &primary, write);
                 Some((write, holds(world)))
             });
-            if let Some((write, was_promised)) = written
-                && door.release(&primary).await
-            {
+            // A refused write is a reply, too. It passes a barrier as that to a read does.
+            if may_send && door.release(&primary).await {
                 ctx.with(|world| {
+                    availability::replied(world, &primary, written.is_some());
+                    let Some((write, was_promised)) = written else {
+                        return;
+                    };
                     let is_promised = was_promised && holds(world);
                     let told = &mut world.oracles.durable;
                     told.released_at = world.now;
@@ -108,15 +120,17 @@ pub fn fault_begins(world: &mut World, fault: &Fault) {
     };
     let members = members(world);
     let hit = hit.into_iter().filter(|unit| members.contains(unit));
-    world
-        .oracles
-        .durable
-        .forgetful
-        .extend(hit.map(|unit| (unit, world.now)));
+    let takes_disk = matches!(
+        fault,
+        Fault::LoseDisk { .. } | Fault::LoseMachine { .. } | Fault::ForceRemove { .. }
+    );
+    let told = &mut world.oracles.durable;
+    told.diskless.extend(hit.clone().filter(|_| takes_disk));
+    told.forgetful.extend(hit.map(|unit| (unit, world.now)));
     check_condition(world);
 }
 
-fn members(world: &World) -> BTreeSet<u8> {
+pub fn members(world: &World) -> BTreeSet<u8> {
     let units = world.juju.units.iter();
     let members =
         units.filter(|(_, it)| it.life < Life::Dead && it.data.state == UnitState::Member);
@@ -154,7 +168,9 @@ pub fn watch(world: &mut World) {
             && world.cluster.is_current(host)
             && last.is_none_or(|it| world.cluster.remembers(host, it)))
     });
-    world.oracles.durable.forgetful = forgetful;
+    let told = &mut world.oracles.durable;
+    told.diskless.retain(|unit| forgetful.contains_key(unit));
+    told.forgetful = forgetful;
     check_condition(world);
     note_retired(world, &members);
 }
@@ -178,7 +194,8 @@ fn check_condition(world: &mut World) {
     let forgetful = &world.oracles.durable.forgetful;
     let mut all = members(world);
     all.extend(forgetful.keys());
-    if all.len() - forgetful.len() < majority(all.len()) {
+    let is_on_disk = world.juju.syncs_always && world.oracles.durable.diskless.is_empty();
+    if all.len() - forgetful.len() < majority(all.len()) && !is_on_disk {
         end_promise(world, "no majority has its memory");
     } else if world.juju.none_alive() {
         end_promise(world, "all units are removed");
@@ -263,4 +280,99 @@ fn faults_that_cost_writes_without_the_option_cost_no_promised_one() {
     let with = run::play(&lagging(true), Deciders::real(), false, 0);
     assert_eq!(with.violations, []);
     assert!(with.promised > 300, "{}", with.promised);
+}
+
+/// Plays `faults` on a stable application with durable writes, and expects that every check passes.
+fn heals(units: u8, faults: &[&str]) {
+    for seed in 1..=2 {
+        let text = format!(
+            "seed={seed} units={units} juju=3.6\n0 durable-writes true\n{}",
+            faults.join("\n")
+        );
+        let outcome = run::play(&text.parse().unwrap(), Deciders::real(), false, 0);
+        assert_eq!(outcome.violations, [], "{text}");
+    }
+}
+
+/// Returns the same fault for three units. `UNIT` stands for the number.
+fn on_all(fault: &str) -> String {
+    ["0", "1", "2"]
+        .map(|unit| fault.replace("UNIT", unit))
+        .join("\n")
+}
+
+#[test]
+fn a_primary_that_is_elected_without_juju_logs_before_it_replies() {
+    let (restart, away) = (
+        on_all("90000 restart UNIT 9000"),
+        on_all("90000 agent-away UNIT 60000"),
+    );
+    heals(
+        3,
+        &["0 sync-always", &restart, &away, "130000 reboot-all 3000 0"],
+    );
+}
+
+#[test]
+fn snapshots_without_a_replication_id_hold_up_no_election() {
+    heals(1, &["90000 start-option 1"]);
+    let outage = [
+        "90000 reboot 0 40000",
+        "90000 reboot 1 3000",
+        "90000 reboot 2 3000",
+    ];
+    heals(3, &[&outage[..], &["105000 restart 1 3000"]].concat());
+}
+
+#[test]
+fn a_unit_that_cannot_record_a_ballot_holds_up_no_election() {
+    heals(
+        3,
+        &[
+            "90000 read-only-disk 1 40000",
+            "90100 restart 0 3000",
+            "110000 restart 2 3000",
+        ],
+    );
+    heals(5, &["90000 read-only-disk 1 40000", "90100 reboot 0 30000"]);
+}
+
+#[test]
+fn a_gateway_that_hangs_is_restarted() {
+    heals(3, &["90000 hang-gateway 1", "90100 reboot 0 40000"]);
+}
+
+#[test]
+fn reads_go_on_while_all_disks_are_full() {
+    heals(3, &[&on_all("90000 full-disk UNIT 50000")]);
+}
+
+#[test]
+fn two_units_go_on_without_their_replica() {
+    heals(2, &["90000 reboot 1 40000", "150000 reboot 0 40000"]);
+}
+
+#[test]
+fn slow_disks_cause_no_second_election() {
+    let restarts = [
+        "92000 restart 0 3000",
+        "120000 restart 1 3000",
+        "150000 restart 2 3000",
+    ];
+    heals(
+        3,
+        &[
+            &[on_all("90000 slow-disk UNIT 90000").as_str()],
+            &restarts[..],
+        ]
+        .concat(),
+    );
+}
+
+#[test]
+fn a_primary_whose_writes_stay_paused_is_replaced() {
+    heals(
+        3,
+        &["90000 pause-writes 0 45000", "150000 pause-writes 1 45000"],
+    );
 }

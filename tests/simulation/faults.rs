@@ -1,14 +1,17 @@
 //! Injects faults into the world, and ends them.
 
 use planner::observation::Process;
+use valkey_operator::offline::graceful_shutdown;
 use workload::Service;
 
 use crate::{
+    availability,
     clients::CLIENT_HOST,
     juju::{Attachment, Failed, Hook, Life, agent, relations},
     losses,
-    machine::{self, Machine, STORAGE, Shelved, SlowStart},
+    machine::{self, Machine, STORAGE, Shelved, SlowStart, Task, layout},
     oracles,
+    process::{self, Purpose},
     script::Fault,
     services,
     world::{Ctx, World},
@@ -42,6 +45,7 @@ pub fn heal(ctx: &Ctx, after: Millis, what: &'static str, act: impl FnOnce(&mut 
     later(ctx, after, move |ctx| {
         ctx.with(|world| {
             world.note(90, || format!("healed: {what}"));
+            availability::disturb(world);
             act(world);
         });
     });
@@ -61,6 +65,7 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
         world.note(91, || format!("FAULT {fault}"));
         losses::fault_begins(world, fault);
         crate::durable::fault_begins(world, fault);
+        availability::fault_begins(world, fault);
     });
     match *fault {
         Fault::KillServer { unit } => {
@@ -85,6 +90,26 @@ pub fn inject(ctx: &Ctx, fault: &Fault) {
         }
         Fault::KillWatcher { unit } => services::kill(ctx, unit, Service::Watch),
         Fault::KillGateway { unit } => services::kill(ctx, unit, Service::Gateway),
+        Fault::HangGateway { unit } => services::hang_gateway(ctx, unit),
+        Fault::SyncAlways {} => ctx.with(|world| {
+            world.juju.syncs_always = true;
+            world.juju.config_version += 1;
+            world.wake_agents();
+        }),
+        Fault::Restart { unit, duration } => restart(ctx, unit, duration),
+        Fault::ReadOnlyDisk { unit, duration } => {
+            let set = move |world: &mut World, read_only| {
+                if let Some(machine) = world.machines.get_mut(&unit) {
+                    machine.read_only = read_only;
+                }
+            };
+            ctx.with(|world| set(world, true));
+            heal(ctx, duration, "disk", move |world| set(world, false));
+        }
+        Fault::PauseWrites { unit, duration } => {
+            user_server(ctx, unit, &ServerCommand::PauseWrites(duration));
+            heal(ctx, duration, "pause", |_| {});
+        }
         Fault::DurableWrites { on } => ctx.with(|world| {
             world.juju.durable = Some(on);
             world.juju.config_version += 1;
@@ -408,6 +433,54 @@ fn reboot(ctx: &Ctx, unit: u8, duration: Millis, disk: Disk, moved: bool) {
     later(ctx, duration, move |ctx| power_on(ctx, unit, moved));
 }
 
+/// Shuts a machine down as systemd does: Juju's agent ends, the charm prepares, and the server saves its data.
+fn restart(ctx: &Ctx, unit: u8, duration: Millis) {
+    let is_up = |world: &mut World| {
+        let machine = world.machines.get(&unit);
+        machine.is_some_and(|it| it.on && it.shutdown.is_none())
+    };
+    if !ctx.with(is_up) {
+        return;
+    }
+    let was_primary = ctx.with(|world| world.cluster.is_primary(&world.machines[&unit].host));
+    let own = ctx.clone();
+    let process = process::Process::new(ctx, unit, Purpose::Service);
+    let shutdown = Task::run(&process, async move {
+        let _ = Box::pin(graceful_shutdown::run(&layout().offline_state_file())).await;
+    });
+    ctx.with(|world| {
+        world.pending_faults += 1;
+        end_agent(world, unit);
+        world.machines.get_mut(&unit).unwrap().shutdown = Some(shutdown);
+    });
+    machine::spawn(async move {
+        let runs =
+            |world: &mut World| Some(world.machines.get(&unit)?.shutdown.as_ref()?.is_running());
+        while own.with(runs) == Some(true) {
+            own.sleep(10).await;
+        }
+        // Another fault may have cut the power meanwhile.
+        if own.with(runs).is_some() {
+            own.with(|world| {
+                let (host, fault) = (
+                    powered(world, unit).unwrap(),
+                    Fault::Reboot { unit, duration },
+                );
+                losses::fault_begins(world, &fault);
+                availability::disturb(world);
+                // A restart during a full copy counts as a crash: the snapshot does not say how far it had come.
+                let is_whole = world.cluster.ended_well(&host)
+                    && (world.cluster.snapshot_has_id(&host) || was_primary);
+                if services::runs(world, unit, Service::Server) || !is_whole {
+                    crate::durable::fault_begins(world, &fault);
+                }
+            });
+            reboot(&own, unit, duration, Disk::Kept, false);
+        }
+        own.with(|world| world.pending_faults -= 1);
+    });
+}
+
 fn power_off(ctx: &Ctx, unit: u8, disk: Disk) {
     ctx.with(|world| {
         end_machine(world, unit);
@@ -442,13 +515,17 @@ fn power_off(ctx: &Ctx, unit: u8, disk: Disk) {
     });
 }
 
-/// Ends everything on a machine that is not part of the models.
-fn end_machine(world: &mut World, unit: u8) {
+fn end_agent(world: &mut World, unit: u8) {
     if let Some(known) = world.juju.units.get_mut(&unit)
         && let Some(agent) = known.agent.take()
     {
         agent.kill();
     }
+}
+
+/// Ends everything on a machine that is not part of the models.
+fn end_machine(world: &mut World, unit: u8) {
+    end_agent(world, unit);
     if let Some(machine) = world.machines.get_mut(&unit) {
         machine.end_services();
         machine.gate.open();
@@ -475,6 +552,7 @@ fn power_on(ctx: &Ctx, unit: u8, moved: bool) {
         let host = world.machines[&unit].host.clone();
         world.note(92, || format!("valkey/{unit} has power again at {host}"));
         world.cluster.power_on(&host);
+        availability::disturb(world);
         if let Some(known) = world.juju.units.get_mut(&unit) {
             known.rebooted = true;
         }

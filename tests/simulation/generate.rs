@@ -59,24 +59,25 @@ pub fn script(seed: u64) -> Script {
     }
 }
 
-/// Returns the script of a seed for durable writes: at least three units, and more faults that overlap.
+/// Returns the script of a seed for durable writes: mostly three units or more, and more faults that overlap.
 pub fn with_durable_writes(seed: u64) -> Script {
     let rng = &mut fastrand::Rng::with_seed(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0xd07a);
     let mut script = script(seed);
-    script.units = script.units.max(3);
+    if rng.u8(0..3) > 0 {
+        script.units = script.units.max(3);
+    }
     let times: Vec<Millis> = script.faults.iter().map(|(at, _)| *at).collect();
     let near = |rng: &mut fastrand::Rng| {
         let within = [100, 3_000, 12_000][rng.usize(0..3)];
         times[rng.usize(0..times.len())] + rng.u64(0..within)
     };
     for _ in 0..rng.u8(1..5) {
-        let fault = match rng.u8(0..5) {
-            0 => Fault::KillGateway {
-                unit: rng.u8(0..script.units),
-            },
-            _ => unplanned(rng, script.units),
-        };
-        script.faults.push((near(rng), fault));
+        let at = near(rng);
+        let faults = of_electors(rng, script.units);
+        script.faults.extend(faults.into_iter().map(|it| (at, it)));
+    }
+    if rng.u8(0..4) == 0 {
+        script.faults.push((0, Fault::SyncAlways {}));
     }
     // A client that deletes everything is no failure.
     script
@@ -98,6 +99,32 @@ pub fn with_durable_writes(seed: u64) -> Script {
     });
     script.faults.sort_by_key(|(at, _)| *at);
     script
+}
+
+/// Returns faults that matter to electors. They all begin at the same time.
+fn of_electors(rng: &mut fastrand::Rng, units: u8) -> Vec<Fault> {
+    let (unit, duration) = (rng.u8(0..units), rng.u64(2_000..60_000));
+    let all = |fault: &dyn Fn(u8) -> Fault| (0..units).map(fault).collect::<Vec<_>>();
+    let restart = |unit| Fault::Restart {
+        unit,
+        duration: duration / 4,
+    };
+    match rng.u8(0..20) {
+        0 => vec![Fault::KillGateway { unit }],
+        1 | 2 => vec![Fault::HangGateway { unit }],
+        3 | 4 => vec![restart(unit)],
+        5 | 6 => vec![Fault::ReadOnlyDisk { unit, duration }],
+        7 => vec![Fault::PauseWrites { unit, duration }],
+        8 => all(&|unit| Fault::FullDisk { unit, duration }),
+        9 => all(&|unit| Fault::SlowDisk { unit, duration }),
+        10 => all(&|unit| Fault::AgentAway { unit, duration }),
+        11 => [
+            all(&restart),
+            all(&|unit| Fault::AgentAway { unit, duration }),
+        ]
+        .concat(),
+        _ => vec![unplanned(rng, units)],
+    }
 }
 
 /// Returns client relations, changes of passwords and slow starts. They come close to the other `faults`, so that they

@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::{limits::OUTAGE_PATIENCE_MS, peer_data::UnitState};
 use testkit::models::{Acknowledged, Holding, Millis, Takeover, WriteId};
 use valkey::limits::FAILOVER_TIMEOUT;
+use workload::limits::SERVICE_RESTART_PAUSE;
 
 use crate::{
+    availability, durable,
     juju::Life,
     oracles::{Harmful, LAST_MOMENT},
     script::{Fault, Harm},
@@ -39,6 +41,8 @@ pub struct Excuses {
     manual_failovers: Vec<Millis>,
     /// Machines with a slow disk: number, start and end.
     slow_disks: Vec<(usize, Millis, Millis)>,
+    /// Machines that cannot be elected, because of their gateway, their storage or a pause: number, start and end.
+    unelectable: Vec<(usize, Millis, Millis)>,
     /// The value to which a user last set the write fence of a unit.
     manual_fences: BTreeMap<u8, u64>,
     /// Writes that were acknowledged with fewer than three members, or with a user's write fence.
@@ -56,7 +60,18 @@ pub fn fault_begins(world: &mut World, fault: &Fault) {
     let now = world.now;
     let machine = |unit: &u8| Some(world.cluster.machine_number(world.host(*unit)?));
     let hit: Vec<usize> = units_hit(world, fault).iter().filter_map(machine).collect();
+    let unelectable = match *fault {
+        _ if world.juju.durable.is_none() => None,
+        Fault::HangGateway { unit } => machine(&unit).zip(Some(availability::HUNG)),
+        Fault::KillGateway { unit } => machine(&unit).zip(Some(ms(SERVICE_RESTART_PAUSE))),
+        Fault::ReadOnlyDisk { unit, duration }
+        | Fault::FullDisk { unit, duration }
+        | Fault::PauseWrites { unit, duration } => machine(&unit).zip(Some(duration)),
+        _ => None,
+    };
     let excuses = &mut world.oracles.excuses;
+    (excuses.unelectable)
+        .extend(unelectable.map(|(machine, lasts)| (machine, now, now + lasts + NOTICED)));
     match *fault {
         Fault::SlowDisk { duration, .. } => {
             let slow = hit.iter().map(|machine| (*machine, now, now + duration));
@@ -92,6 +107,8 @@ fn units_hit(world: &World, fault: &Fault) -> Vec<u8> {
         | Fault::CutOff { unit, .. }
         | Fault::SlowDisk { unit, .. }
         | Fault::FullDisk { unit, .. }
+        | Fault::ReadOnlyDisk { unit, .. }
+        | Fault::PauseWrites { unit, .. }
         | Fault::SlowReplication { unit, .. }
         | Fault::ForceRemove { unit } => vec![unit],
         Fault::CutPair { unit, other, .. } | Fault::CutOneWay { unit, other, .. } => {
@@ -213,7 +230,12 @@ impl Loss<'_> {
     /// Returns whether the server had the write, and its unit still counted for the choice of a primary.
     fn offered(&self, holding: &Holding) -> bool {
         let retired = self.world.oracles.durable.retired.get(&holding.machine);
-        self.had(holding) && retired.is_none_or(|at| *at > self.takeover.at)
+        let mut unelectable = self.world.oracles.excuses.unelectable.iter();
+        self.had(holding)
+            && retired.is_none_or(|at| *at > self.takeover.at)
+            && !unelectable.any(|(machine, from, until)| {
+                *machine == holding.machine && (*from..=*until).contains(&self.takeover.at)
+            })
     }
 
     fn host(&self, holding: &Holding) -> &str {
@@ -265,8 +287,13 @@ impl Loss<'_> {
     /// Checks that the old primary stopped in time: soon after it was cut off, and before another one took over.
     fn check_fence(&self) -> Result<(), String> {
         let (write, excuses) = (self.write, &self.world.oracles.excuses);
-        // A server that wakes up executes the requests in its sockets before the one that engages the fence.
-        if write.late || excuses.unfenced.contains(&write.write) {
+        // A server that wakes up executes the requests in its sockets before the one that engages the fence. So it does
+        // with one that has waited in the gateway on its own machine.
+        let has_waited = self.faults_of(write.by).any(|harm| {
+            matches!(harm.fault, Fault::FreezeMachine { unit, .. } if write.client == durable::client(unit))
+                && harm.end == write.at
+        });
+        if write.late || has_waited || excuses.unfenced.contains(&write.write) {
             return Ok(());
         }
         let lately = (write.by, write.at.saturating_sub(FENCE_UNWATCHED))..=(write.by, write.at);
@@ -321,8 +348,16 @@ impl Loss<'_> {
     /// A promotable replica has to be the best of those that answer. Any other server takes over after an outage, and
     /// has to be the best of all copies whose machine has not stayed away.
     fn check_choice(&self) -> Result<(), String> {
-        let after_outage =
-            !self.takeover.by.promotable && !self.crashed_soon(self.takeover.by.machine);
+        // Electors ignore priorities. A replica that has kept running takes over as one that is promotable.
+        let by = &self.takeover.by;
+        let is_elected = self
+            .world
+            .oracles
+            .durable
+            .elections
+            .contains(&self.takeover.at)
+            && !self.faults_of(by.machine).any(Harmful::ends_server);
+        let after_outage = !by.promotable && !is_elected && !self.crashed_soon(by.machine);
         let is_known = |it: &Holding| !self.crashed_soon(it.machine) && !self.stayed_away(it);
         let is_better = |other: &&Holding| {
             self.offered(other)
@@ -362,16 +397,8 @@ impl Loss<'_> {
             let slow = slow_disks.any(|(slow, begin, end)| {
                 *slow == machine && (*begin..=*end).contains(&harm.begin)
             });
-            let crashed = matches!(
-                harm.fault,
-                Fault::KillServer { .. }
-                    | Fault::KillUnit { .. }
-                    | Fault::Reboot { .. }
-                    | Fault::RebootAll { .. }
-                    | Fault::MoveAddress { .. }
-            );
             let sync = if slow { SYNC_SLOW } else { SYNC };
-            crashed && (self.write.at..=self.write.at + sync).contains(&harm.begin)
+            harm.ends_server() && (self.write.at..=self.write.at + sync).contains(&harm.begin)
         })
     }
 

@@ -44,6 +44,12 @@ pub struct Machine {
     pub files: Files,
     /// Whether its storage is full.
     pub full: bool,
+    /// Whether the charm cannot write to its storage.
+    pub read_only: bool,
+    /// Since when its gateway hangs.
+    pub gateway_hangs: Option<Millis>,
+    /// The graceful shutdown, while it runs.
+    pub shutdown: Option<Task>,
     /// Its services, in the order of [`Service::ALL`].
     services: [Unit; Service::ALL.len()],
     /// Time until which a hook's permission to start the server is valid.
@@ -110,6 +116,9 @@ impl Machine {
             storage: None,
             files: Files::default(),
             full: false,
+            read_only: false,
+            gateway_hangs: None,
+            shutdown: None,
             services: Default::default(),
             permit_until: 0,
             deaf_until: 0,
@@ -143,6 +152,8 @@ impl Machine {
         for unit in &mut self.services {
             unit.end();
         }
+        self.gateway_hangs = None;
+        self.shutdown.take().as_ref().map(Task::kill);
     }
 }
 

@@ -9,6 +9,7 @@
     reason = "tests panic on failure"
 )]
 
+mod availability;
 mod clients;
 mod durable;
 mod failover;

@@ -14,12 +14,13 @@ use redis::Value;
 use testkit::models::{Holding, Millis};
 use valkey::{Endpoint, simulation::Reply};
 use valkey_operator::limits::{LEASE_TTL, LEAVE_LIMIT, RECONCILE_LIMIT};
+use workload::Service;
 
 use crate::{
     juju::{Attachment, Hook, Life},
     losses::Excuses,
     script::Fault,
-    spectator,
+    services, spectator,
     trace::seconds,
     world::{Ctx, World, ms, number},
 };
@@ -48,6 +49,20 @@ pub struct Harmful {
     pub hit: Vec<(usize, Vec<Holding>)>,
 }
 
+impl Harmful {
+    /// Returns whether the fault ends a server and leaves its disk.
+    pub const fn ends_server(&self) -> bool {
+        matches!(
+            self.fault,
+            Fault::KillServer { .. }
+                | Fault::KillUnit { .. }
+                | Fault::Reboot { .. }
+                | Fault::RebootAll { .. }
+                | Fault::MoveAddress { .. }
+        )
+    }
+}
+
 /// The state of the checks.
 #[derive(Default)]
 pub struct Oracles {
@@ -63,6 +78,8 @@ pub struct Oracles {
     pub excuses: Excuses,
     /// What clients were told with durable writes.
     pub durable: crate::durable::Told,
+    /// Since when the application owes its clients a primary, and replies.
+    pub availability: crate::availability::Owed,
     /// When the deployment was complete.
     pub deployed_at: Option<Millis>,
     /// When a client's write was last acknowledged.
@@ -207,7 +224,11 @@ pub fn decided(world: &mut World, seen: &Observation, plan: &Plan) {
         })
         .collect::<Vec<_>>();
     let joined = member || unaware.is_empty();
-    let belong = seen.claimed_members() + usize::from(!member && joined);
+    // A unit whose hook has failed after it had started its Sentinel votes, although no databag says so.
+    let others = seen.units.iter().filter(|(name, _)| **name != seen.me);
+    let unclaimed = others
+        .filter(|(name, it)| it.data.state != UnitState::Member && votes(world, number(name)));
+    let belong = seen.claimed_members() + unclaimed.count() + usize::from(!member && joined);
     for step in plan.steps() {
         match step {
             Step::SetQuorum { quorum, .. } if *quorum > sentinel_quorum(belong) => {
@@ -226,6 +247,21 @@ pub fn decided(world: &mut World, seen: &Observation, plan: &Plan) {
             _ => {}
         }
     }
+}
+
+/// Returns whether the Sentinel of `unit` runs, and that of every member that runs knows it.
+fn votes(world: &mut World, unit: u8) -> bool {
+    if !services::runs(world, unit, Service::Sentinel) {
+        return false;
+    }
+    let host = &world.machines[&unit].host;
+    let members = crate::durable::members(world);
+    let mut machines = members.iter().filter_map(|it| world.machines.get(it));
+    machines.all(|member| {
+        let sentinel = world.cluster.observe_sentinel(&member.host, &member.host);
+        let monitor = sentinel.ok().and_then(|it| it.monitor);
+        monitor.is_none_or(|it| it.knows_sentinel(host))
+    })
 }
 
 /// Checks that two units never act under the rolling-ops lock at the same time.
@@ -304,6 +340,12 @@ impl Oracles {
 pub fn before(world: &mut World, unit: u8, to: &Endpoint, command: &[&[u8]]) {
     if let [b"SENTINEL", b"RESET", _] = command {
         reset(world, unit, to.host());
+    }
+    if matches!(command, [b"REPLICAOF", b"NO", b"ONE"]) && world.cluster.is_detached(to.host()) {
+        world.oracles.durable.elections.push(world.now);
+    }
+    if let [b"CLIENT", b"PAUSE", ..] | [b"SHUTDOWN", _] = command {
+        crate::availability::handover_begins(world);
     }
     if let [b"CONFIG", b"SET", b"replica-priority", b"100"] = command {
         made_promotable(world, unit, to.host());
@@ -386,6 +428,18 @@ pub fn killed(world: &mut World, unit: u8) {
         let what =
             format!("valkey/{unit} kills a server that has not been the primary since its start");
         world.report("killed", what);
+    }
+}
+
+/// Checks the charm's kill of a gateway. It cuts the clients, so only one that hangs may be killed.
+pub fn gateway_killed(world: &mut World, unit: u8) {
+    world.note_of(unit, 75, || format!("valkey/{unit} kills its gateway"));
+    let machine = &world.machines[&unit];
+    if machine.has_gateway() && machine.gateway_hangs.is_none() {
+        world.report(
+            "killed",
+            format!("valkey/{unit} kills a gateway that works"),
+        );
     }
 }
 
@@ -650,6 +704,7 @@ pub fn taken_away(world: &mut World, unit: u8) {
 /// Checks at intervals what does not depend on a hook.
 pub fn watch(world: &mut World) {
     crate::durable::watch(world);
+    crate::availability::watch(world);
     let now = world.now;
     if world.juju.none_alive() {
         world.oracles.gone_at = Some(now);

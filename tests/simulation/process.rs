@@ -67,6 +67,9 @@ tokio::task_local! {
 /// A delay that nobody waits for until its end.
 const FOREVER: Duration = Duration::from_secs(1_000_000);
 
+/// How long an elector's record takes to reach a slow disk.
+const SLOW_WRITE: std::ops::Range<Millis> = 100..700;
+
 impl Process {
     /// Returns a new process on the machine of a unit.
     pub fn new(ctx: &Ctx, unit: u8, purpose: Purpose) -> Rc<Self> {
@@ -405,6 +408,9 @@ impl workload::simulation::Machine for Process {
                 if machine.full {
                     return Err(disk_full());
                 }
+                if machine.read_only {
+                    return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+                }
             }
             machine.files.set(path, bytes);
             if path == layout().sentinel_config() {
@@ -428,6 +434,14 @@ impl workload::simulation::Machine for Process {
                 }
             });
         }
+    }
+
+    fn write_time(&self, path: &Path) -> Duration {
+        let slow = self.on_machine(|world| {
+            let is_slow = path == layout().term_record() && world.cluster.has_slow_disk(&self.host);
+            is_slow.then(|| world.rng.u64(SLOW_WRITE))
+        });
+        Duration::from_millis(slow.flatten().unwrap_or(0))
     }
 
     fn files(&self, directory: &Path) -> Vec<PathBuf> {
@@ -467,7 +481,10 @@ impl workload::simulation::Machine for Process {
     }
 
     fn saved_position(&self) -> Option<(String, u64)> {
-        let saved = self.on_machine(|world| world.cluster.saved(&self.host))?;
+        let saved = self.on_machine(|world| {
+            let has_id = world.cluster.snapshot_has_id(&self.host);
+            world.cluster.saved(&self.host).filter(|_| has_id)
+        })?;
         saved.map(|(history, offset, _)| (history, offset))
     }
 
@@ -510,6 +527,12 @@ impl workload::simulation::Machine for Process {
     }
 
     fn signal(&self, service: Service, signal: Signal) -> bool {
+        if (service, signal) == (Service::Gateway, Signal::Kill) && !self.dead.get() {
+            self.ctx
+                .with(|world| oracles::gateway_killed(world, self.unit));
+            services::kill(&self.ctx, self.unit, service);
+            return true;
+        }
         assert_eq!(
             (service, signal),
             (Service::Server, Signal::Kill),

@@ -918,3 +918,19 @@ fn an_empty_voter_does_not_replace_the_copy_of_a_joining_unit() {
          8600 lose-disk 1 7178",
     );
 }
+
+/// The leader answered right after a switchover, when a slow replica had not attached yet. It has to look again.
+#[test]
+fn a_replica_that_attaches_late_reaches_the_clients() {
+    holds(
+        "seed=60 units=3 juju=silent mib=500
+         0 sync-always
+         0 durable-writes true
+         818 relate 1
+         6391 detach-storage 0 31911
+         6513 lose-answer 1 79
+         9757 cut-one-way 2 0 5994
+         18343 slow-replication 0 386 55823
+         52029 agent-away 1 53918",
+    );
+}

@@ -203,6 +203,7 @@ async fn run(ctx: &Ctx, script: &Script, until: Millis) {
         }
         let Some(why) = why else {
             unsettled_since = now;
+            ctx.with(crate::availability::is_stable);
             let since = *settled_since.get_or_insert(now);
             let end = match ctx.with(|world| patience.check(world, script_now)) {
                 State::Kept => last.max(until),

@@ -84,6 +84,16 @@ faults! {
     KillWatcher "kill-watcher" (unit: u8);
     /// The gateway of a unit is killed.
     KillGateway "kill-gateway" (unit: u8);
+    /// The gateway of a unit hangs until somebody restarts it.
+    HangGateway "hang-gateway" (unit: u8);
+    /// Option `aof-appendfsync` is set to `always`.
+    SyncAlways "sync-always" ();
+    /// The machine shuts down in an orderly way and returns after a time.
+    Restart "restart" (unit: u8, duration: Millis);
+    /// For a time, the charm cannot write to the storage. The server does not notice, as between two snapshots.
+    ReadOnlyDisk "read-only-disk" (unit: u8, duration: Millis);
+    /// Somebody pauses the writes of a server for a time.
+    PauseWrites "pause-writes" (unit: u8, duration: Millis);
     /// The gateways are switched on, with durable writes or without.
     DurableWrites "durable-writes" (on: bool);
     /// The server of a unit freezes for a time.
@@ -194,6 +204,9 @@ impl Fault {
             | Self::CutOneWay { duration, .. }
             | Self::SlowDisk { duration, .. }
             | Self::FullDisk { duration, .. }
+            | Self::ReadOnlyDisk { duration, .. }
+            | Self::PauseWrites { duration, .. }
+            | Self::Restart { duration, .. }
             | Self::SlowReplication { duration, .. }
             | Self::AgentAway { duration, .. }
             | Self::LoseWakeups { duration, .. }
@@ -224,6 +237,8 @@ impl Fault {
             | Self::ForceRemove { .. }
             | Self::SetMinReplicas { .. }
             | Self::PlainFailover { .. }
+            | Self::ReadOnlyDisk { .. }
+            | Self::PauseWrites { .. }
             | Self::FullDisk { .. } => Harm::Writes(self.duration()),
             _ => Harm::None,
         }

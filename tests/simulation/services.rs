@@ -149,6 +149,9 @@ fn set_running(ctx: &Ctx, unit: u8, service: Service, runs: bool) {
     ctx.with(|world| {
         if let Some(machine) = world.machines.get_mut(&unit) {
             machine.service(service).runs = runs;
+            machine
+                .gateway_hangs
+                .take_if(|_| service == Service::Gateway);
         }
     });
 }
@@ -372,4 +375,17 @@ pub fn kill(ctx: &Ctx, unit: u8, service: Service) {
             }
         });
     }
+}
+
+/// Makes the gateway of a unit hang: its process exists, and does nothing.
+pub fn hang_gateway(ctx: &Ctx, unit: u8) {
+    let process = Process::new(ctx, unit, Purpose::Service);
+    let hung = Task::run(&process, std::future::pending());
+    ctx.with(|world| {
+        if let Some(machine) = world.machines.get_mut(&unit).filter(|it| it.has_gateway()) {
+            machine.gateway_hangs.get_or_insert(world.now);
+            let running = machine.service(Service::Gateway).task.replace(hung);
+            running.as_ref().map(Task::kill);
+        }
+    });
 }

@@ -371,6 +371,7 @@ fn server(kind: Kind, primary: Option<u8>, members: &[Kind]) -> Seen<Server> {
         keys: if kind.empty || kind.skipped { 0 } else { 5 },
         large: kind.large,
         skipped_files: kind.skipped,
+        elector: None,
         version: Some(kind.version()),
         full: false,
     })

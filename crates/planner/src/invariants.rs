@@ -26,6 +26,11 @@ pub fn grave(seen: &Observation) -> Vec<String> {
             names.join(", ")
         ));
     }
+    for unit in serving.iter().filter(|unit| seen.is_paused(unit)) {
+        found.push(format!(
+            "writes on primary {unit} are paused; run CLIENT UNPAUSE there"
+        ));
+    }
     match seen.consensus() {
         Consensus::Agreed { host, .. } => {
             if !seen
@@ -106,6 +111,14 @@ fn server_violations(
     if let Some(progress) = server.loading {
         found.push(format!("{unit} is loading: {progress}"));
         return;
+    }
+    if let Some(obstacle) = seen.obstacle(unit) {
+        found.push(format!("{unit} cannot vote: {obstacle}"));
+    }
+    if seen.is_paused(unit) && server.role != Role::Primary {
+        found.push(format!(
+            "writes on {unit} are paused; run CLIENT UNPAUSE there"
+        ));
     }
     if let Role::Replica {
         of,

@@ -164,3 +164,24 @@ pub const VOTES_PATIENCE: Duration = Duration::from_millis(400);
 
 /// How long a unit leaves an election to a candidate that it does not reach. An election takes some milliseconds.
 pub const BALLOT_PATIENCE: Duration = Duration::from_secs(1);
+
+/// How long a unit leaves an election to a candidate that works and could win. A winner gets twice that.
+///
+/// With [`FAVOURITE_PATIENCE`], it keeps an election within 5 s also if the first candidate hangs.
+pub(crate) const CANDIDATE_PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long a unit waits for each better one to become a candidate. On a busy machine, that takes some hundred
+/// milliseconds.
+pub(crate) const FAVOURITE_PATIENCE: Duration = Duration::from_millis(1_200);
+
+/// The most that chance adds to these waits, so that two units do not keep standing at the same moment.
+pub(crate) const BALLOT_JITTER: Duration = Duration::from_millis(300);
+
+/// The wait for a candidate grows with each ballot that brings no primary, up to this multiple.
+pub(crate) const BALLOT_GROWTH_MAX: u32 = 8;
+
+/// For how long an elector's statement shows that the elector works. It renews the statement once a second.
+pub const PULSE_LASTS: Duration = Duration::from_secs(3);
+
+/// The longest time between two looks of an elector that was not paused. It looks ten times a second.
+pub(crate) const LOOK_GAP_MAX: Duration = Duration::from_secs(1);

@@ -313,6 +313,9 @@ pub struct Server {
     /// Whether the clients use all connections that they may.
     #[serde(default)]
     pub full: bool,
+    /// Its elector, which only matters while electors choose the primary.
+    #[serde(default)]
+    pub elector: Option<crate::durable::Elector>,
 }
 
 impl Server {

@@ -73,6 +73,10 @@ pub enum Reason {
     DataLeftBehind(UnitName),
     /// With durable writes, no primary is elected yet. These members do not answer.
     NoElection(Vec<UnitName>),
+    /// The election needs a unit whose server answers, but which cannot vote.
+    CannotVote(UnitName, crate::durable::Obstacle),
+    /// With fewer than three members, the election needs these units, which do not answer.
+    VoterMissing(Vec<UnitName>),
     /// This unit leaves, and its vote still counts for durable writes.
     StillVoter,
     /// There is no primary to follow.
@@ -157,6 +161,8 @@ impl Reason {
             | Self::BootstrapUnitNotReady(_)
             | Self::NoPrimary
             | Self::NoElection(_)
+            | Self::CannotVote(..)
+            | Self::VoterMissing(_)
             | Self::StillVoter
             | Self::TooFewSentinels { .. }
             | Self::CopyAwaited(_)
@@ -240,6 +246,11 @@ impl fmt::Display for Reason {
             Self::NoElection(silent) => {
                 let names: Vec<&str> = silent.iter().map(UnitName::as_str).collect();
                 write!(f, "waiting for the election of a primary: {} may have the newest durable writes", names.join(", "))
+            }
+            Self::CannotVote(unit, obstacle) => write!(f, "waiting for the election of a primary: {unit} cannot vote: {obstacle}"),
+            Self::VoterMissing(silent) => {
+                let names: Vec<&str> = silent.iter().map(UnitName::as_str).collect();
+                write!(f, "waiting for the election of a primary: it needs the vote of {}", names.join(", "))
             }
             Self::StillVoter => f.write_str("waiting until durable writes no longer need this unit"),
             Self::NoServerBinary => f.write_str(

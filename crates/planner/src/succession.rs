@@ -93,7 +93,12 @@ fn of_electors(seen: &Observation, server: Option<&Server>) -> Succession {
         Succession::Confirm { primary, why } if is_only_active_primary(seen) => {
             Succession::Confirm { primary, why }
         }
-        Succession::Await(reason @ Reason::TooFewSentinels { .. }) => Succession::Await(reason),
+        // Without a primary, the missing votes are the cause.
+        Succession::Await(reason @ Reason::TooFewSentinels { .. })
+            if server.role == Role::Primary || !seen.serving().is_empty() =>
+        {
+            Succession::Await(reason)
+        }
         _ => Succession::Await(seen.no_election()),
     }
 }

@@ -7,7 +7,7 @@ use super::{
     names::UnitName,
     observation::{Observation, Role},
 };
-use crate::limits::TARGET_SILENCE_MAX_S;
+use crate::{durable::Obstacle, limits::TARGET_SILENCE_MAX_S};
 
 impl Observation {
     /// Returns the best unit to take over from the primary `from` without losing a write.
@@ -73,6 +73,19 @@ impl Observation {
         let Some(server) = self.server(unit) else {
             return Err("does not answer");
         };
+        match self.obstacle(unit) {
+            Some(Obstacle::Elector) => return Err("has a gateway that does not respond"),
+            Some(Obstacle::Storage) => return Err("cannot write to its storage"),
+            Some(Obstacle::Record | Obstacle::NoRecord) => {
+                return Err("has no usable record of the elections");
+            }
+            None if self.is_elected() && server.disk_trouble.is_some() => {
+                return Err("cannot write its data to disk");
+            }
+            None if self.is_paused(unit) => return Err("has its writes paused"),
+            None if !self.could_elect_after(from) => return Err("would get too few votes"),
+            None => {}
+        }
         if server.loading.is_some() {
             return Err("is loading its data");
         }

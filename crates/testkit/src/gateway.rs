@@ -9,7 +9,7 @@ use crate::{
     hooks,
     model::{A_UNIT, Model, Unit, number},
     oracles::Settled,
-    wire::Wire,
+    wire::{Reply, Wire},
 };
 
 /// Port of the gateways.
@@ -34,6 +34,33 @@ pub fn connect(model: &Model, unit: &Unit, limit: Duration) -> io::Result<Wire> 
         &model.passwords().server,
         limit,
     )
+}
+
+/// Sends a command through the gateway of a unit until it is answered without an error.
+pub fn through(model: &Model, unit: &Unit, command: &[&str]) -> Reply {
+    model.wait_until("the gateway answers", A_UNIT, || {
+        let reply = connect(model, unit, A_UNIT).and_then(|mut it| it.call(command));
+        let reply = reply.map_err(|it| it.to_string())?;
+        reply.refusal().map(str::to_owned).map_or(Ok(reply), Err)
+    })
+}
+
+/// Returns the processes of a unit's gateway: the parent, which restarts it, and the child.
+pub fn processes(model: &Model, unit: &str) -> [i32; 2] {
+    model.wait_until("the gateway runs", A_UNIT, || {
+        let read =
+            |path: std::path::PathBuf| std::fs::read_to_string(path).map_err(|it| it.to_string());
+        let file = read(hooks::agent(model, unit).join("valkey/gateway.pid"))?;
+        let parent =
+            serde_json::from_str::<Value>(&file).map_err(|it| it.to_string())?["pid"].to_string();
+        let child = read(format!("/proc/{parent}/task/{parent}/children").into())?;
+        let number = |text: &str| {
+            text.trim()
+                .parse()
+                .map_err(|_| format!("{text:?} is no process"))
+        };
+        Ok([number(&parent)?, number(&child)?])
+    })
 }
 
 /// Returns what the gateway of a unit reports about itself; `null` if there is none.

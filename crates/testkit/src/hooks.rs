@@ -23,6 +23,22 @@ pub fn exec(model: &Model, unit: &str, text: &str) -> String {
     model.juju(&["exec", "--unit", unit, "--", text])
 }
 
+/// Creates `file`, and keeps the unit from running hooks until somebody deletes it, for two minutes at most.
+pub fn hold(model: &Model, unit: &str, file: &std::path::Path) {
+    let file = file.display();
+    let wait = format!(
+        "touch '{file}'; for _ in $(seq 1200); do [ -e '{file}' ] || break; sleep 0.1; done"
+    );
+    exec(model, unit, &wait);
+}
+
+/// Waits until [`hold`] has created its `file`.
+pub fn await_held(model: &Model, file: &std::path::Path) {
+    model.wait_until("the unit's hooks are held", A_UNIT, || {
+        file.exists().then_some(()).ok_or("they are not".to_owned())
+    });
+}
+
 /// Runs the unit's `update-status` hook.
 pub fn hook(model: &Model, unit: &str) {
     exec(

@@ -125,6 +125,24 @@ impl ServerClient {
         })
     }
 
+    /// Returns whether `CLIENT PAUSE` holds back the server's writes for longer than `within`. The connection is blocked
+    /// then, and of no further use.
+    ///
+    /// Before 8.1, `INFO` does not tell. A script without flags counts as one that may write, and changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// Any other [`ValkeyError`] than a time-out.
+    pub async fn is_paused(&self, within: Duration) -> Result<bool, ValkeyError> {
+        let mut script = cmd("EVAL");
+        script.arg("return 0").arg(0);
+        let answer = tokio::time::timeout(within, self.connection().ask("EVAL", &script)).await;
+        match answer {
+            Err(_) | Ok(Err(ValkeyError::Timeout { .. })) => Ok(true),
+            Ok(answer) => answer.map(|_| false),
+        }
+    }
+
     /// Returns whether this primary is set to bring each write to its disk before the reply.
     ///
     /// # Errors

@@ -159,6 +159,24 @@ impl Network {
         self.connect(address, port).await
     }
 
+    /// Sends a request through a port of a unit, and waits for a byte or for the end of the connection. Both show that a
+    /// process there works, with TLS or without. The caller has to set a time limit.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::relay_to`].
+    pub async fn await_reply(&self, host: &str, port: u16) -> io::Result<Option<u8>> {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        #[cfg(feature = "simulation")]
+        if crate::simulation::is_on() {
+            // A simulated gateway has no ports.
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        let mut stream = self.relay_to(host, port).await?;
+        stream.write_all(b"PING\r\n").await?;
+        Ok(stream.read_u8().await.ok())
+    }
+
     /// Connects to a host, usually an address. This has no time limit of its own; the caller has to set one.
     async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let source = self.read().source;

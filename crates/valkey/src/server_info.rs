@@ -52,6 +52,9 @@ pub struct ServerInfo {
     pub second_repl_offset: Option<u64>,
     /// Replication offset: bytes of the replication stream that the data set contains.
     pub offset: u64,
+    /// The offset of its own stream. It stays while a replica receives a full copy, also if that fails to load.
+    #[serde(skip)]
+    pub stream_offset: u64,
     /// A replica's link to its primary.
     pub link: Option<PrimaryLink>,
     /// Progress of loading the data set from disk; `None` if the server is not loading.
@@ -283,6 +286,7 @@ impl ServerInfo {
                     .filter(|at| *at > 0)
                     .unwrap_or(stream),
             },
+            stream_offset: stream,
             link: (role == Role::Replica).then(|| PrimaryLink {
                 primary: fields
                     .get("master_host")

@@ -313,10 +313,14 @@ fn listable(directory: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
     rustix::fs::openat(directory, ".", flags, Mode::empty())
 }
 
+/// Opens a directory, to sync or lock it.
+pub(super) fn open_dir(path: impl AsRef<Path>) -> io::Result<File> {
+    Ok(listable(Place::at(path)?.directory.as_fd())?.into())
+}
+
 /// Syncs a directory, so that new and renamed files in it survive a power loss.
 pub(super) fn sync_dir(path: impl AsRef<Path>) -> io::Result<()> {
-    let place = Place::at(path)?;
-    Ok(rustix::fs::fsync(&listable(place.directory.as_fd())?)?)
+    open_dir(path)?.sync_all()
 }
 
 /// Creates a hard link to a regular file that belongs to its directory's owner.

@@ -216,6 +216,12 @@ impl Layout {
         self.storage.join("term.json")
     }
 
+    /// Returns the file with which the elector finds out whether the storage takes writes.
+    #[must_use]
+    pub fn term_probe(&self) -> PathBuf {
+        self.storage.join("term.probe")
+    }
+
     /// Returns the record that tells the elector whether the server has crashed.
     #[must_use]
     pub fn term_start(&self) -> PathBuf {

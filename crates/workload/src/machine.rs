@@ -78,6 +78,10 @@ pub fn has_address(address: IpAddr) -> bool {
 ///
 /// [`WorkloadError::Tool`] if systemd does not report its state.
 pub async fn is_going_down() -> Result<bool, WorkloadError> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::machine(|_| ()).is_some() {
+        return Ok(true);
+    }
     // systemd does not set this variable if the service has exited by itself.
     Ok(std::env::var_os("MAINPID").is_some() && systemd::machine_goes_down().await?)
 }

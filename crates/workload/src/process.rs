@@ -182,6 +182,28 @@ pub(super) fn ended_at_once(service: Service, status: ExitStatus, log: String) -
     }
 }
 
+impl ProcessWorkload {
+    /// Keeps a hook and the watcher from starting the same service at the same time, which would run it twice.
+    async fn lock_starts(&self) -> Result<std::fs::File, WorkloadError> {
+        use rustix::fs::{FlockOperation, flock};
+        // A full disk may have no room for a lock file.
+        let path = self.layout.logs();
+        let locked = async {
+            let directory = crate::beneath::open_dir(&path)?;
+            while flock(&directory, FlockOperation::NonBlockingLockExclusive)
+                == Err(rustix::io::Errno::WOULDBLOCK)
+            {
+                tokio::time::sleep(crate::limits::SERVICE_POLL).await;
+            }
+            Ok(directory)
+        };
+        tokio::time::timeout(crate::limits::SERVICE_START_LIMIT, locked)
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            .map_err(WorkloadError::file("lock", &path))
+    }
+}
+
 impl Backend for ProcessWorkload {
     fn layout(&self) -> &Layout {
         &self.layout
@@ -199,10 +221,11 @@ impl Backend for ProcessWorkload {
 
     async fn start(&self, service: Service, launch: &Launch) -> Result<Running, WorkloadError> {
         let pid_path = self.layout.pid_file(service);
+        files::make_dir(&self.layout.logs())?;
+        let lock = self.lock_starts().await?;
         if let ServiceStatus::Running(running) = self.status(service).await? {
             return Ok(running);
         }
-        files::make_dir(&self.layout.logs())?;
         let log_path = self.layout.log(service);
         logs::bound(&log_path)?;
         let log = files::open_append(&log_path)?;
@@ -249,6 +272,7 @@ impl Backend for ProcessWorkload {
                 return Err(error);
             }
         };
+        drop(lock);
         match tokio::time::timeout(START_SETTLE, child.wait()).await {
             // The process still runs. Dropping the handle does not end it.
             Err(_) => {

@@ -51,6 +51,11 @@ pub trait Machine {
     /// Removes a file.
     fn remove(&self, path: &Path);
 
+    /// Returns how long it takes to write the file at `path`.
+    fn write_time(&self, _path: &Path) -> Duration {
+        Duration::ZERO
+    }
+
     /// Lists the files below a directory.
     fn files(&self, directory: &Path) -> Vec<PathBuf>;
 
@@ -212,6 +217,10 @@ impl Backend for SimulatedWorkload {
     }
 
     async fn write(&self, path: &Path, bytes: &[u8], _mode: u32) -> Result<(), WorkloadError> {
+        let takes = ask(|machine| machine.write_time(path));
+        if !takes.is_zero() {
+            tokio::time::sleep(takes).await;
+        }
         write(path, bytes)
     }
 

@@ -1,6 +1,6 @@
 //! What people can do about the reason for which a unit waits.
 
-use planner::Reason;
+use planner::{Reason, durable::Obstacle};
 
 /// Returns what the user can do about a reason, or `None` if the charm solves it.
 pub(super) const fn advice(reason: &Reason) -> Option<&'static str> {
@@ -32,9 +32,21 @@ pub(super) const fn advice(reason: &Reason) -> Option<&'static str> {
         Reason::DataLeftBehind(_) => Some(
             "start with an empty database with action `confirm-data-source` on the leader (`empty=true`). Then start a Valkey server on the former volume, which still exists in Kubernetes, and import its data with action `import-data`",
         ),
-        Reason::NoElection(_) => Some(
-            "bring the missing units back; if that is impossible, remove them with `juju remove-unit --force` or choose a unit's data with action `confirm-data-source`, and lose the writes that only they have",
+        Reason::NoElection(silent) if silent.is_empty() => Some(
+            "an election takes seconds; if this persists, check with action `show-topology` on each unit that they all reach each other",
         ),
+        Reason::NoElection(_) | Reason::VoterMissing(_) => Some(
+            "bring the missing units back, which loses nothing. Only if that is impossible, remove them with `juju remove-unit --force` or choose a unit's data with action `confirm-data-source`, and lose the writes that only they have",
+        ),
+        Reason::CannotVote(_, Obstacle::Elector) => Some(
+            "the watcher restarts that unit's gateway within 10 s; if this persists, check the gateway's log and whether the disk hangs. No data is at risk",
+        ),
+        Reason::CannotVote(_, Obstacle::Storage) => {
+            Some("free disk space on that unit, or repair its disk. No data is at risk")
+        }
+        Reason::CannotVote(_, Obstacle::Record | Obstacle::NoRecord) => {
+            Some("see that unit's status, and check that it reaches all other members")
+        }
         Reason::StillVoter => Some(
             "bring the missing units back, or remove them first with `juju remove-unit --force`",
         ),

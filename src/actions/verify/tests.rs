@@ -94,6 +94,7 @@ fn the_additional_checks_count() {
         no_quorum: no_quorum.map(str::to_owned),
         tilted: false,
         rights_missing: rights.iter().map(|text| (*text).to_owned()).collect(),
+        gateway: None,
     };
     for (probes, expected) in [
         (

@@ -21,6 +21,9 @@ use planner::{
 
 use super::{Gateway, survey::Survey, within};
 
+/// The length of a `PING` in the replication stream.
+const PING_BYTES: u64 = 14;
+
 /// When the primary was last heard.
 pub(super) struct Silence {
     /// The unit that the local server follows, and the offset that it had last.
@@ -74,8 +77,13 @@ impl Silence {
             Follows::Unit(unit) => Some((unit, server.offset)),
             Follows::Nobody | Follows::Itself | Follows::Other => None,
         };
-        if self.followed.replace(followed) != followed || has_paused || followed.is_none() {
+        let before = self.followed.replace(followed);
+        // A primary whose clients are all paused still pings its replicas.
+        let has_only_pinged = before.map(|(unit, offset)| (unit, offset + PING_BYTES)) == followed;
+        if has_paused || followed.is_none() || before != followed && !has_only_pinged {
             self.server_heard.set(now);
+        } else if has_only_pinged {
+            self.machine_heard.set(now);
         }
         let (answered, refuses) = followed.map_or((None, false), |(unit, _)| survey.contact(unit));
         let heard = answered.map_or(self.server_heard.get(), |it| {

@@ -13,8 +13,12 @@
 //! | `route` | asks the Sentinels for the primary |
 //! | `survey` | asks the other units' servers |
 //! | `detection` | notices that the primary is silent |
+//! | `checkup` | finds out whether the storage takes writes, and whether the server is paused |
 //! | `elector` | applies [`planner::durable`] to the local server |
+//! | `announce` | tells the Sentinels of an elected primary |
 
+mod announce;
+mod checkup;
 mod detection;
 mod elector;
 mod hub;
@@ -50,7 +54,7 @@ use crate::{
 };
 use planner::durable::Route;
 use valkey::{Credentials, Network};
-use workload::{Backend as _, Layout, Service, Workload};
+use workload::{Backend as _, Layout, Service, Workload, machine};
 
 use self::hub::Hub;
 use super::{supervise, units};
@@ -65,7 +69,7 @@ struct Gateway {
     route: watch::Sender<Route>,
     hub: Hub,
     state: RefCell<GatewayState>,
-    hurries_until: Cell<Instant>,
+    news_at: Cell<Option<Instant>>,
     hurried: Notify,
 }
 
@@ -157,7 +161,7 @@ impl Gateway {
             route: watch::Sender::new(Route::Elected(None)),
             hub: Hub::new(),
             state: RefCell::default(),
-            hurries_until: Cell::new(Instant::now()),
+            news_at: Cell::new(None),
             hurried: Notify::new(),
         })
     }
@@ -182,20 +186,29 @@ impl Gateway {
 
     /// Makes all parts look more often for a moment.
     fn hurry(&self) {
-        let now = Instant::now();
-        if self.hurries_until.replace(now + GATEWAY_HURRY) <= now {
-            self.hurried.notify_waiters();
-        }
+        self.news_at.set(Some(Instant::now()));
+        self.hurried.notify_waiters();
     }
 
-    /// Waits until it is time to look again.
+    /// Waits until it is time to look again. The older the last news, the longer that takes.
     async fn pause(&self) {
-        if Instant::now() < self.hurries_until.get() {
-            return sleep(GATEWAY_HURRIED_PERIOD).await;
+        let begun = Instant::now();
+        let age = || self.news_at.get().map(|at| at.elapsed());
+        let wait = || {
+            age()
+                .filter(|age| *age < GATEWAY_HURRY)
+                .map_or(GATEWAY_PERIOD, |age| age / 4)
+        };
+        // News cannot end this part, so that two parts never wake each other without a pause.
+        if wait() < GATEWAY_PERIOD {
+            sleep(GATEWAY_HURRIED_PERIOD).await;
         }
+        let Some(rest) = wait().checked_sub(begun.elapsed()) else {
+            return;
+        };
         tokio::select! {
             biased;
-            () = sleep(GATEWAY_PERIOD) => {}
+            () = sleep(rest) => {}
             () = self.hurried.notified() => {}
         }
     }
@@ -225,9 +238,9 @@ impl Gateway {
         }
     }
 
-    /// Writes the state whenever it has changed; if only the counters have, once a second.
+    /// Writes the state whenever it has changed. Its time changes once a second, and brings the counters along.
     async fn report(&self) {
-        let mut written: Option<(GatewayState, Instant)> = None;
+        let mut written: Option<GatewayState> = None;
         loop {
             // The ports are tried first.
             let port = self.file().port;
@@ -238,14 +251,16 @@ impl Gateway {
                 has_primary: self.hub.primary().is_some(),
                 holds: self.hub.holds.get(),
                 counters: *self.hub.counters.borrow(),
+                at: Some(machine::running_time().as_secs()),
+                wants_durable: self.file().orders.era.is_on(),
                 ..self.state.borrow().clone()
             };
-            let is_due = written.as_ref().is_none_or(|(last, at)| {
-                let counted = GatewayState {
-                    counters: state.counters,
+            let is_due = written.as_ref().is_none_or(|last| {
+                let counters = state.counters;
+                GatewayState {
+                    counters,
                     ..last.clone()
-                };
-                counted != state || *last != state && at.elapsed() >= WATCH_PERIOD
+                } != state
             });
             if is_due {
                 let (path, bytes) = (
@@ -257,7 +272,7 @@ impl Gateway {
                     .write(&path, &bytes.unwrap_or_default(), PRIVATE)
                     .await
                 {
-                    Ok(()) => written = Some((state, Instant::now())),
+                    Ok(()) => written = Some(state),
                     Err(error) => {
                         debug!(%error, "Cannot write the gateway's state");
                         sleep(WATCH_PERIOD).await;

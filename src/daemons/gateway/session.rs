@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use crate::{
-    data::terms,
+    data::terms::StatementCache,
     unit::{
         connections::server_client,
         limits::{
@@ -16,7 +16,7 @@ use crate::{
         },
     },
 };
-use planner::durable::{Ballot, Era, Statement, Verdict, verdict};
+use planner::durable::{Ballot, Era, Verdict, verdict};
 use valkey::{Role, ServerClient, ValkeyError, durable::Passed};
 
 use super::{Gateway, route::Finder};
@@ -62,8 +62,7 @@ struct Session<'a> {
     server: ServerClient,
     /// The term in which the first reply was held.
     term: Option<(Era, Ballot)>,
-    /// The last statement of the server, as a text and decoded.
-    said: (String, Statement),
+    statement: StatementCache,
 }
 
 impl Session<'_> {
@@ -74,7 +73,7 @@ impl Session<'_> {
             gateway,
             server,
             term: None,
-            said: Default::default(),
+            statement: StatementCache::default(),
         };
         session.pass(hub.holds.get()).await?;
         info!(
@@ -155,13 +154,8 @@ impl Session<'_> {
         last: &mut Option<u64>,
         left: std::time::Duration,
     ) -> Result<Verdict, ValkeyError> {
-        let majority = self
-            .said
-            .1
-            .record
-            .as_ref()
-            .map_or(1, |it| it.voters.majority());
-        let needed = majority as u64 - 1;
+        let record = self.statement.last().and_then(|it| it.record.as_ref());
+        let needed = record.map_or(1, |it| it.voters.copies_needed()) as u64 - 1;
         let passed = match *last {
             None => self.server.barrier(needed, left).await?,
             Some(offset) => {
@@ -175,11 +169,9 @@ impl Session<'_> {
     }
 
     fn judge(&mut self, Passed { offset, report }: Passed) -> Verdict {
-        if report.statement != self.said.0 {
-            let statement = terms::decode(&report.statement).unwrap_or_default();
-            self.said = (report.statement, statement);
-        }
-        let statement = &self.said.1;
+        let Some(statement) = self.statement.read(&report.statement) else {
+            return Verdict::Close;
+        };
         self.term = self
             .term
             .or(statement.office().map(|it| (statement.era, it.ballot)));

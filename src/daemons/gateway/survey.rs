@@ -7,13 +7,13 @@ use futures::future::join_all;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
-    data::terms,
+    data::terms::StatementCache,
     unit::{
         connections::server_client,
         limits::{GATEWAY_ANSWER_LASTS, GATEWAY_ASK_LIMIT},
     },
 };
-use planner::durable::{Peer, Request, Statement, Voter};
+use planner::durable::{Elector, Peer, Request, Statement, Voter};
 use valkey::{Role, ValkeyError, durable::Report};
 
 use super::Gateway;
@@ -74,24 +74,25 @@ impl Survey {
             let client = server_client(host, &gateway.credentials()).await;
             let refuses = client.is_err() && begun.elapsed() < GATEWAY_ASK_LIMIT;
             note(&mut |it| std::mem::replace(&mut it.refuses, refuses) != refuses);
-            let mut said = Said::default();
+            let mut cache = StatementCache::default();
             while let Ok(client) = &client {
                 let asked_at = Instant::now();
-                match client.report(&["replication"]).await {
+                match client.report(&["server", "replication"]).await {
                     Ok(report) => note(&mut |it| {
-                        let (is_news, peer) = said.peer(host, &report);
-                        let request = Request::read(&report.request);
-                        let old = it.answer.replace(Answer {
+                        let answer = Answer {
                             asked_at,
-                            peer,
-                            request,
+                            peer: peer(host, &report, &mut cache),
+                            request: Request::read(&report.request),
+                        };
+                        let is_news = it.answer.as_ref().is_none_or(|old| {
+                            (old.peer.primary, old.request) != (answer.peer.primary, answer.request)
+                                || !says_the_same(
+                                    old.peer.statement.as_ref(),
+                                    answer.peer.statement.as_ref(),
+                                )
                         });
-                        it.answered_at = Some(Instant::now());
-                        let is_primary = report.info.role == Role::Primary;
+                        (it.answer, it.answered_at) = (Some(answer), Some(Instant::now()));
                         is_news
-                            || old.is_none_or(|old| {
-                                (old.peer.primary, old.request) != (is_primary, request)
-                            })
                     }),
                     Err(ValkeyError::Unreachable { .. }) => {
                         note(&mut |it| it.answer.take().is_some());
@@ -117,9 +118,13 @@ impl Survey {
         answers.collect()
     }
 
-    /// Returns the request of a switchover on the server of `unit`.
-    pub(super) fn request(&self, unit: Voter) -> Option<Request> {
-        self.heard.borrow().get(&unit)?.answer.as_ref()?.request
+    /// Returns the requests of switchovers on the other servers, each with whether that server is a primary.
+    pub(super) fn requests(&self) -> Vec<(Request, bool)> {
+        let heard = self.heard.borrow();
+        let answers = heard.values().filter_map(|it| it.answer.as_ref());
+        answers
+            .filter_map(|it| Some((it.request?, it.peer.primary)))
+            .collect()
     }
 
     /// Returns when the server of `unit` last answered, and whether its machine refuses connections to it.
@@ -131,24 +136,24 @@ impl Survey {
     }
 }
 
-/// The last statement of a server, which is decoded only when it changes.
-#[derive(Default)]
-pub(super) struct Said(String, Option<Statement>);
-
-impl Said {
-    /// Returns whether the statement in `report` is new, and the server as the planner sees it.
-    pub(super) fn peer(&mut self, host: &str, report: &Report) -> (bool, Peer) {
-        let is_new = self.0 != report.statement;
-        if is_new {
-            *self = Self(report.statement.clone(), terms::decode(&report.statement));
-        }
-        let peer = Peer {
-            host: host.to_owned(),
-            primary: report.info.role == Role::Primary,
-            history: report.info.replid.clone(),
-            offset: report.info.offset,
-            statement: self.1.clone(),
-        };
-        (is_new, peer)
+/// Returns a server as the planner sees it.
+pub(super) fn peer(host: &str, report: &Report, cache: &mut StatementCache) -> Peer {
+    let statement = cache.read(&report.statement);
+    Peer {
+        host: host.to_owned(),
+        primary: report.info.role == Role::Primary,
+        history: report.info.replid.clone(),
+        offset: report.info.offset,
+        hangs: Elector::of(statement, report.info.uptime_s).is_some_and(|it| it.hangs),
+        statement: statement.cloned(),
     }
+}
+
+/// Returns whether two statements differ in their pulse at most.
+pub(super) fn says_the_same(one: Option<&Statement>, other: Option<&Statement>) -> bool {
+    let without_pulse = |it: &Statement| Statement {
+        pulse: None,
+        ..it.clone()
+    };
+    one == other || one.map(without_pulse) == other.map(without_pulse)
 }

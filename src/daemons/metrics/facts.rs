@@ -10,7 +10,7 @@ use crate::{
         history::{Entry, Kind},
         last_start::Kills,
     },
-    tls::certificate::Certificate,
+    tls::{self, certificate::Certificate},
     unit::context::Context,
 };
 use planner::{Observation, lock, numbers::tolerated_failures, peer_data::LockPurpose};
@@ -71,18 +71,7 @@ impl Facts {
             last_change: last_change.cloned(),
             ..Self::default()
         };
-        if ctx.juju.mine.tls {
-            let file = workload
-                .read(&layout.server_certificate())
-                .await
-                .ok()
-                .flatten();
-            facts.certificate =
-                file.and_then(|file| Certificate::read(&String::from_utf8_lossy(&file)));
-            let own = ctx.juju.app_wanted.tls.as_ref().map(|tls| &tls.authority);
-            let authority = ctx.juju.mine.issued_by.as_ref().or(own);
-            facts.authority = authority.and_then(|text| Certificate::read(text));
-        }
+        [facts.certificate, facts.authority] = tls::certificates(ctx, workload).await;
         let (path, bytes) = (layout.metrics_file(), serde_json::to_vec(&facts)?);
         if workload.read(&path).await?.as_ref() != Some(&bytes) {
             workload.write(&path, &bytes, 0o600).await?;

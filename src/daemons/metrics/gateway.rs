@@ -4,13 +4,25 @@ use crate::data::gateway_files::GatewayState;
 
 use super::page::Page;
 
+/// Returns how many more voters may fail, while electors choose the primary. A unit whose gateway does not work, or whose
+/// elector cannot count, knows at least that it is missing itself.
+pub(crate) fn spare_voters(state: &GatewayState, works: bool) -> Option<usize> {
+    let all = state.voters.units.len();
+    let available = state
+        .available_voters
+        .filter(|_| works)
+        .unwrap_or(all.saturating_sub(1));
+    (state.wants_durable && state.voters.settled)
+        .then(|| available.saturating_sub(state.voters.majority()))
+}
+
 /// Returns the lines that are added to the page.
-pub(crate) fn render(state: &GatewayState, runs: bool) -> String {
+pub(crate) fn render(state: &GatewayState, works: bool) -> String {
     let mut page = Page::default();
-    let up = runs && state.trouble.is_none();
+    let up = works && state.trouble.is_none();
     page.flag(
         "valkey_gateway_up",
-        "Whether the gateway runs and listens.",
+        "Whether the gateway listens and does not hang.",
         up,
     );
     page.flag(
@@ -20,9 +32,31 @@ pub(crate) fn render(state: &GatewayState, runs: bool) -> String {
     );
     page.flag(
         "valkey_gateway_durable",
-        "Whether the promise of durable writes holds.",
+        "Whether writes through the gateways are durable.",
         state.holds && state.durable,
     );
+    page.flag(
+        "valkey_gateway_durable_expected",
+        "Whether option durable-writes is on.",
+        state.wants_durable,
+    );
+    if state.wants_durable {
+        page.known(
+            "valkey_gateway_term",
+            "The latest term. It rises with each election.",
+            state.term,
+        );
+        page.value(
+            "valkey_gateway_voters",
+            "Units that count for durable writes.",
+            state.voters.units.len(),
+        );
+        page.known(
+            "valkey_gateway_available_voters",
+            "Those of them that could vote and take over now.",
+            state.available_voters.filter(|_| works),
+        );
+    }
     let counted = &state.counters;
     for (name, help, value) in [
         (

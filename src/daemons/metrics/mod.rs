@@ -29,6 +29,8 @@ pub struct Sample {
     pub free_bytes: Option<u64>,
     /// What the backup service knows, if there is a store.
     pub backups: Option<crate::data::backup_files::State>,
+    /// With durable writes, how many more voters may fail.
+    pub spare_voters: Option<usize>,
     /// Time of the scrape.
     pub now: Timestamp,
 }
@@ -40,7 +42,7 @@ pub fn render(sample: &Sample, facts: &Facts) -> String {
     page.flag("redis_up", "Whether the server answers.", server.is_some());
     page.flag(
         "valkey_accepts_writes",
-        "Whether the server is a primary that is not fenced, loading or unable to write its data.",
+        "Whether the server is a primary that is not fenced, paused, loading or unable to write its data.",
         server.is_some_and(Server::accepts_writes),
     );
     if let Some(server) = server {
@@ -52,7 +54,7 @@ pub fn render(sample: &Sample, facts: &Facts) -> String {
         sample.sentinel.is_some(),
     );
     if let Some(sentinel) = &sample.sentinel {
-        sentinel.write(&mut page, facts);
+        sentinel.write(&mut page, facts, sample.spare_voters);
     }
     page.known(
         "valkey_storage_free_bytes",

@@ -18,7 +18,7 @@ pub struct Sentinel {
 }
 
 impl Sentinel {
-    pub(super) fn write(&self, page: &mut Page, facts: &Facts) {
+    pub(super) fn write(&self, page: &mut Page, facts: &Facts, spare_voters: Option<usize>) {
         page.flag(
             "redis_sentinel_tilt",
             "Whether Sentinel decides nothing, because it was paused or its clock jumped.",
@@ -105,8 +105,9 @@ impl Sentinel {
             let members = facts.members;
             page.value(
                 "valkey_fault_tolerance",
-                "Units that may still fail, as this unit's Sentinel sees it.",
-                tolerated_failures(members, sentinels.min(members), copies.min(members)),
+                "Units that may still fail, as this unit's Sentinel and elector see it.",
+                tolerated_failures(members, sentinels.min(members), copies.min(members))
+                    .min(spare_voters.unwrap_or(usize::MAX)),
             );
         }
     }

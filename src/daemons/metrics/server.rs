@@ -90,12 +90,12 @@ pub struct Server {
     pub info: ServerInfo,
     /// Number of replicas that it needs to accept writes.
     pub fence: u64,
-    /// Whether it has fewer.
+    /// Whether it has fewer, or its writes are paused.
     pub rejects_writes: bool,
 }
 
 impl Server {
-    pub(super) fn accepts_writes(&self) -> bool {
+    pub(crate) fn accepts_writes(&self) -> bool {
         let info = &self.info;
         info.role == Role::Primary
             && !self.rejects_writes

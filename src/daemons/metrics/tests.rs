@@ -15,6 +15,7 @@ fn page(text: &str, rejects_writes: bool) -> String {
         sentinel: None,
         free_bytes: None,
         backups: None,
+        spare_voters: None,
         now: Timestamp::UNIX_EPOCH,
     };
     let units = [("10.0.0.1".to_owned(), "valkey/1".to_owned())].into();

@@ -34,6 +34,7 @@ use workload::{Backend as _, Workload};
 use super::{
     heartbeat::Heartbeat,
     local_server::{Answer, LocalServer},
+    promotion::Outage,
 };
 
 /// What the local replica has last received from its primary.
@@ -74,6 +75,7 @@ pub(super) async fn guard(
     credentials: &Credentials,
     server: &LocalServer<'_>,
     heartbeat: &Heartbeat,
+    outage: &Outage,
 ) {
     let mut news = server.news();
     let mut subscription = None;
@@ -107,7 +109,7 @@ pub(super) async fn guard(
         }
         match Box::pin(Election::prepare(credentials, &answer, last)).await {
             Ok((election, epoch)) => {
-                match Box::pin(election.win_and_promote(epoch)).await {
+                match Box::pin(election.win_and_promote(epoch, outage)).await {
                     Ok(()) => info!(epoch, "Replaced a primary whose machine is silent"),
                     Err(error) => warn!(
                         epoch,
@@ -293,7 +295,7 @@ impl<'a> Election<'a> {
     /// The server accepts no write before replicas follow it, so a failure at any step loses nothing. That includes
     /// Sentinels that ignore the hello message. They are not asked for a failover, as after a switchover: it would end
     /// only after a primary that returns has released its write fence.
-    async fn win_and_promote(&self, epoch: u64) -> anyhow::Result<()> {
+    async fn win_and_promote(&self, epoch: u64, outage: &Outage) -> anyhow::Result<()> {
         let candidate = random_id()?;
         let votes = self.count(async |client, _| {
             let vote = client.vote(self.primary, epoch, &candidate).await?;
@@ -307,7 +309,9 @@ impl<'a> Election<'a> {
         survey.may_promote(epoch).map_err(|why| anyhow!(why))?;
         ensure!(votes >= needed, "only {votes} of {needed} votes were given");
         ensure!(running_time() < deadline, "the last check took too long");
-        self.local.client.replicaof(None).await?;
+        outage.by_watcher.set(true);
+        let promoted = self.local.client.replicaof(None).await;
+        promoted.inspect_err(|_| outage.by_watcher.set(false))?;
         ensure!(running_time() < deadline, "the promotion took too long");
         let me = endpoint(&survey.mine.host, SERVER_PORT)?;
         let agreeing = self.count(async |client, peer| {

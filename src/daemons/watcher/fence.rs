@@ -8,10 +8,11 @@ use tracing::{info, warn};
 
 use crate::{
     daemons::wake::Waker,
+    data::terms,
     observe::sentinels::{self, opinions},
 };
 use planner::{
-    fence::{Guard, Next, Sample},
+    fence::{Guard, Next, Opinion, Sample},
     limits::FENCE_ENGAGED,
     numbers::min_replicas_to_write,
 };
@@ -61,7 +62,11 @@ pub(super) async fn guard(
                 if heartbeat.take_lapse() {
                     guard.lost_contact();
                 } else if next == Next::Ask {
-                    let opinions = opinions(workload, address, credentials).await;
+                    let opinions = if is_confirmed_by_voters(&answer).await {
+                        vec![Opinion::Confirms]
+                    } else {
+                        opinions(workload, address, credentials).await
+                    };
                     guard.heard(running_time(), &opinions);
                 }
                 if order.is_some_and(|fence| fence == sample.setting && fence != FENCE_ENGAGED) {
@@ -84,6 +89,16 @@ pub(super) async fn guard(
             server.set_fence(order);
         }
     }
+}
+
+/// Returns whether the local elector has just heard from a majority that it follows this primary. What the Sentinels
+/// think does not matter then: they cannot replace it.
+async fn is_confirmed_by_voters(answer: &Answer) -> bool {
+    let Ok(report) = answer.client.report(&["server", "replication"]).await else {
+        return false;
+    };
+    let statement = terms::decode(&report.statement);
+    statement.is_some_and(|it| it.is_confirmed_at(report.info.uptime_s))
 }
 
 fn log_order(order: Option<u64>) {

@@ -1,7 +1,7 @@
 //! Serves the metrics.
 //!
-//! The thread shares nothing with the rest of the watcher. It keeps one connection to the local server and one to the
-//! local Sentinel, asks only when somebody scrapes, and never asks another unit.
+//! The thread shares nothing with the rest of the watcher. It keeps its connections to the local server and the local
+//! Sentinel, asks only when somebody scrapes, and never asks another unit.
 
 use std::{future::pending, sync::Arc};
 
@@ -16,13 +16,13 @@ use crate::{
     daemons::metrics::{self, Facts, Sample},
     data::{
         backup_files::{File as _, State},
-        gateway_files,
+        gateway_files::{self, GatewayState},
         import_files::ImportState,
     },
     observe,
     unit::{
         connections::{sentinel_client, server_client},
-        limits::{METRICS_PAUSE, METRICS_WAIT},
+        limits::{METRICS_PAUSE, METRICS_WAIT, PAUSE_NOTICED},
         watch_file::WatchFile,
     },
 };
@@ -31,6 +31,7 @@ use workload::{Backend as _, Service};
 use workload::{Workload, machine};
 
 use super::{
+    gateway,
     http::{self, Pages, Reply},
     local_server::Answer,
 };
@@ -81,11 +82,11 @@ impl Pages for Page {
 
 /// Writes the page each time that it is wanted.
 async fn collect(workload: &Workload, address: &str, credentials: &Credentials, page: &Page) {
-    let (mut to_server, mut to_sentinel) = (None, None);
+    let (mut to_server, mut to_sentinel, mut to_primary) = (None, None, None);
     let mut facts = Facts::default();
     loop {
         page.wanted.notified().await;
-        let (server, sentinel, recorded, free, backups, import) = tokio::join!(
+        let (mut server, sentinel, recorded, free, backups, import, gateway) = tokio::join!(
             ask(
                 &mut to_server,
                 address,
@@ -102,35 +103,56 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
             timeout(METRICS_WAIT, workload.free_space_bytes()),
             timeout(METRICS_WAIT, State::read(workload)),
             timeout(METRICS_WAIT, ImportState::read(workload)),
+            timeout(METRICS_WAIT, of_gateway(workload, credentials)),
         );
+        let gateway = gateway.ok().flatten();
+        if let Some(server) = server.as_mut().filter(|it| it.accepts_writes()) {
+            server.rejects_writes = is_paused(&mut to_primary, address, credentials).await;
+        }
         facts = recorded.ok().flatten().unwrap_or(facts);
         let sample = Sample {
             server,
             sentinel,
             free_bytes: free.ok().and_then(Result::ok),
             backups: backups.ok().flatten(),
+            spare_voters: gateway
+                .as_ref()
+                .and_then(|(state, up)| metrics::gateway::spare_voters(state, *up)),
             now: machine::now(),
         };
         let mut text = metrics::render(&sample, &facts);
         text.extend(import.ok().flatten().as_ref().map(metrics::import::render));
-        text.extend(
-            timeout(METRICS_WAIT, of_gateway(workload))
-                .await
-                .ok()
-                .flatten(),
-        );
+        text.extend(gateway.map(|(state, works)| metrics::gateway::render(&state, works)));
         page.text.send_replace(text.into());
         sleep(METRICS_PAUSE).await;
     }
 }
 
-async fn of_gateway(workload: &Workload) -> Option<String> {
-    let state = gateway_files::read(&workload.layout().gateway_state()).await?;
-    let runs = workload
-        .status(Service::Gateway)
-        .await
-        .is_ok_and(workload::ServiceStatus::is_running);
-    Some(metrics::gateway::render(&state, runs))
+/// Returns the gateway's state and whether it works, if the unit should have one.
+async fn of_gateway(
+    workload: &Workload,
+    credentials: &Credentials,
+) -> Option<(GatewayState, bool)> {
+    let file = gateway_files::read(&workload.layout().gateway_file()).await?;
+    let state: Option<GatewayState> = gateway_files::read(&workload.layout().gateway_state()).await;
+    let status = workload.status(Service::Gateway).await;
+    let works = status.is_ok_and(workload::ServiceStatus::is_running)
+        && (state.as_ref().is_some_and(GatewayState::is_fresh)
+            || gateway::is_alive(workload, credentials, &file).await);
+    Some((state.unwrap_or_default(), works))
+}
+
+/// Returns whether the local primary holds writes back, which none of its settings shows. The question blocks its
+/// connection then, so it has one of its own.
+async fn is_paused(
+    kept: &mut Option<ServerClient>,
+    address: &str,
+    credentials: &Credentials,
+) -> bool {
+    let question = async |client: &ServerClient| Ok(client.is_paused(PAUSE_NOTICED).await?);
+    let answer = ask(kept, address, server_client(address, credentials), question).await;
+    kept.take_if(|_| answer != Some(false));
+    answer == Some(true)
 }
 
 /// Asks through the connection that was `kept`, or through a new one if that has ended.

@@ -11,6 +11,7 @@
 //! - ends a script that would get a healthy primary replaced,
 //! - preserves the data set of a stale primary,
 //! - kills a primary that froze and was replaced,
+//! - restarts a gateway that hangs or has ended,
 //! - reserves connections for the charm when clients use all of theirs,
 //! - makes a replica promotable if no hook does,
 //! - shuts clients out during a restore in place,
@@ -31,6 +32,7 @@ mod fast_failover;
 mod fence;
 mod flow_control;
 mod frozen;
+mod gateway;
 mod health;
 mod heartbeat;
 mod http;
@@ -130,12 +132,13 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(server.ask_forever()) => {}
         () = check_every_second(&workload, &file.address, &credentials, server.news(), &waker) => {}
         () = frozen::guard(&workload, &file.address, &credentials, server.news(), &waker) => {}
+        () = Box::pin(gateway::guard(&workload, &credentials, &waker)) => {}
         () = promotable::guard(&workload, server.news()) => {}
         () = health::report(&file, &server) => {}
         () = Box::pin(heartbeat.exchange(&workload, &file.address, &credentials)) => {}
         () = Box::pin(heartbeat.record(&workload, &waker)) => {}
         () = fence::guard(&workload, &file.address, &credentials, &server, &heartbeat, &waker, &replaced) => {}
-        () = Box::pin(fast_failover::guard(&workload, &credentials, &server, &heartbeat)) => {}
+        () = Box::pin(fast_failover::guard(&workload, &credentials, &server, &heartbeat, &outage)) => {}
         () = Box::pin(flow_control::guard(server.news())) => {}
         () = scripts::guard(server.news()) => {}
         () = Box::pin(restoring::guard(&workload, server.news(), &waker)) => {}
@@ -244,8 +247,8 @@ fn reason_to_wake(event: &SentinelEvent) -> Option<&'static str> {
 
 /// Returns whether an announcement means that the server at `address` is being replaced as the primary.
 async fn is_replacement(workload: &Workload, event: &SentinelEvent, address: &str) -> bool {
-    match event {
-        SentinelEvent::SwitchPrimary { from, .. } => from.host() == address,
+    let is_failover = match event {
+        SentinelEvent::SwitchPrimary { from, .. } => return from.host() == address,
         SentinelEvent::Instance {
             what: InstanceEvent::ObjectivelyDown,
             kind: InstanceKind::Primary,
@@ -260,7 +263,12 @@ async fn is_replacement(workload: &Workload, event: &SentinelEvent, address: &st
         | SentinelEvent::Tilt(_)
         | SentinelEvent::Epoch(_)
         | SentinelEvent::Other(_) => false,
-    }
+    };
+    // A failover of Sentinel's comes to nothing once electors choose the primary.
+    is_failover
+        && !terms::summary(workload)
+            .await
+            .is_some_and(|it| it.1.settled)
 }
 
 /// Checks the schedule, and records what the local server has, once per second.

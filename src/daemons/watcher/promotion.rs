@@ -20,9 +20,14 @@ use workload::{Backend as _, Workload, machine::running_time};
 
 use super::local_server::{Heard, News};
 
-/// Since when the local Sentinel considers the primary down.
+/// What the watcher knows of the primary's failure.
 #[derive(Default)]
-pub(super) struct Outage(Cell<Option<Duration>>);
+pub(super) struct Outage {
+    /// Since when the local Sentinel considers the primary down.
+    since: Cell<Option<Duration>>,
+    /// Whether the watcher itself is promoting the local server, or has just done so.
+    pub(super) by_watcher: Cell<bool>,
+}
 
 impl Outage {
     /// Follows an announcement of the Sentinel at `address`.
@@ -33,7 +38,7 @@ impl Outage {
                 kind: InstanceKind::Primary,
                 ..
             } => match what {
-                InstanceEvent::SubjectivelyDown => self.0.set(Some(running_time())),
+                InstanceEvent::SubjectivelyDown => self.since.set(Some(running_time())),
                 InstanceEvent::SubjectivelyUp | InstanceEvent::Reset => self.clear(),
                 _ => {}
             },
@@ -43,12 +48,12 @@ impl Outage {
     }
 
     pub(super) fn clear(&self) {
-        self.0.set(None);
+        self.since.set(None);
     }
 
     /// Ends the outage, and returns when it began: the detection time before Sentinel announced it.
     async fn take(&self, address: &str, credentials: &Credentials) -> Option<Duration> {
-        let announced = self.0.take()?;
+        let announced = self.since.take()?;
         let sentinel = sentinel_client(address, credentials).await.ok()?;
         let detection = Duration::from_millis(sentinel.primary().await.ok()??.down_after_ms);
         announced.checked_sub(detection)
@@ -80,6 +85,7 @@ pub(super) async fn measure(
             let promotion = Promotion {
                 history: info.replid.clone(),
                 at: unix_now(),
+                by_watcher: outage.by_watcher.take(),
                 silence_ms: u64::try_from(now.saturating_sub(since).as_millis())
                     .unwrap_or(u64::MAX),
             };

@@ -190,6 +190,7 @@ mod tests {
             gateways: String::new(),
             primary: at("10.0.0.1", 6379),
             replicas: String::new(),
+            lacks_replica: false,
             sentinels: at("fd00::1", 26379),
             version: "9.0.4".to_owned(),
         };

@@ -20,7 +20,7 @@ use crate::{
     tls,
     unit::{
         context::{CLIENTS as ENDPOINT, Context, PEERS, REDIS, shown},
-        note::Note,
+        note::{Note, Recheck},
     },
 };
 use planner::Observation;
@@ -100,6 +100,13 @@ async fn update(
     {
         pending.push(Note::permanent(
             "related applications get Sentinels only with peer-tls=true",
+        ));
+    }
+    // No event announces that a replica has attached to a new primary.
+    if endpoints.lacks_replica && !clients.is_empty() {
+        pending.push(Note::unshown(
+            "related applications lack a replica",
+            Recheck::Later,
         ));
     }
     // First those that have a user: they may have lost their connection.

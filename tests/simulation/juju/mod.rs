@@ -210,6 +210,8 @@ pub struct Juju {
     pub option: u64,
     /// Option `durable-writes`, once there are gateways.
     pub durable: Option<bool>,
+    /// Whether option `aof-appendfsync` is `always`.
+    pub syncs_always: bool,
     /// Version of the configuration. It rises with each change.
     pub config_version: u64,
     /// Number of the next unit.
@@ -238,6 +240,7 @@ impl Juju {
             lease_silent_since: None,
             option: 0,
             durable: None,
+            syncs_always: false,
             config_version: 1,
             next: 0,
         }

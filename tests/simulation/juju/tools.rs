@@ -125,6 +125,9 @@ pub fn run(
                 config["gateway-port"] = json!(testkit::gateway::PORT);
                 config["durable-writes"] = json!(on);
             }
+            if world.juju.syncs_always {
+                config["aof-appendfsync"] = json!("always");
+            }
             if world.juju.chosen.is_some() {
                 config["system-users"] = json!(CHOSEN);
             }

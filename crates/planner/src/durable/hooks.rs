@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{Era, Orders, Record, Standing, Voter, Voters};
+use super::{Era, Log, Orders, Record, Standing, Voter, Voters};
 use crate::{
     UnitName,
     limits::DURABLE_UNITS_MIN,
     observation::{Intent, Observation, Unit},
     peer_data::{AppData, UnitData, UnitState},
-    reason::Reason,
 };
 
 impl AppData {
@@ -85,11 +84,27 @@ impl Orders {
             members: members.map(|(name, _)| name.number()).collect(),
             gone: voters.units.iter().copied().filter(has_left).collect(),
             gone_from: voters.version,
+            log: Log::Off,
         }
     }
 }
 
-/// How far the promise of durable writes has come.
+impl Log {
+    /// Returns what the server's `settings` ask of the append-only file.
+    #[must_use]
+    pub fn of(settings: &BTreeMap<String, String>) -> Self {
+        let is = |name: &str, value: &str| settings.get(name).is_some_and(|it| it == value);
+        if !is("appendonly", "yes") {
+            Self::Off
+        } else if is("appendfsync", "always") && !is("no-appendfsync-on-rewrite", "yes") {
+            Self::Always
+        } else {
+            Self::On
+        }
+    }
+}
+
+/// How far the guarantee of durable writes has come.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Promise {
     /// The option is off.
@@ -133,7 +148,7 @@ impl Observation {
     #[must_use]
     pub fn is_elected(&self) -> bool {
         let units = self.units.values().map(|it| &it.data);
-        is_elected(self.local.term_record.as_ref(), &self.app, units)
+        is_elected(self.local.term_record.as_ref(), &self.app, units) && !self.era_is_over()
     }
 
     /// Returns whether the vote of `unit` counts, as far as this unit knows.
@@ -171,20 +186,5 @@ impl Observation {
                     .map(UnitName::number)
                     .eq(it.units.iter().copied())
         })
-    }
-
-    fn silent_members(&self) -> Vec<UnitName> {
-        let mut members = self.members();
-        members.retain(|unit| self.server(unit).is_none());
-        members
-    }
-
-    /// Returns why this unit waits while the electors have not chosen a primary.
-    pub(crate) fn no_election(&self) -> Reason {
-        if self.serving().is_empty() {
-            Reason::NoElection(self.silent_members())
-        } else {
-            Reason::FailingOver
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Ballot, Era, Rank, Term, Voter, Voters};
+use super::{Ballot, Cause, Era, Rank, Term, Voter, Voters};
 
 /// What an elector keeps on its disk. Each change is written before it has an effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -27,6 +27,9 @@ pub struct Record {
     pub logged: Option<Ballot>,
     /// The latest set of voters that it knows.
     pub voters: Voters,
+    /// Why this unit was elected, in the latest term that it has won.
+    #[serde(default)]
+    pub cause: Option<Cause>,
 }
 
 /// A data set at one moment.
@@ -79,18 +82,26 @@ impl Rank {
         ballot: Ballot { round: 0, unit: 0 },
         offset: 1,
     };
+
+    /// Returns the rank of data that has everything of a term.
+    pub(super) const fn all_of(ballot: Ballot) -> Self {
+        Self {
+            ballot,
+            offset: u64::MAX,
+        }
+    }
 }
 
 impl Record {
     /// Returns the term in which this unit has taken office, unless it has promised a later ballot.
     #[must_use]
     pub fn office(&self) -> Option<&Term> {
-        self.own_term().filter(|term| !term.history.is_empty())
+        self.own_term().filter(|term| term.is_promoted())
     }
 
     /// Returns whether this unit has won the ballot that it promised, and is not promoted yet.
     pub(super) fn has_won(&self) -> bool {
-        self.own_term().is_some_and(|term| term.history.is_empty())
+        self.own_term().is_some_and(|term| !term.is_promoted())
     }
 
     fn own_term(&self) -> Option<&Term> {
@@ -103,6 +114,32 @@ impl Record {
         self.term
             .as_ref()
             .is_none_or(|it| it.ballot < self.promised)
+    }
+
+    /// Returns the record after a promise of `ballot`.
+    pub(super) fn promising(&self, ballot: Ballot) -> Self {
+        Self {
+            promised: ballot,
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether this record names a replication id.
+    pub(super) fn knows(&self, history: &str) -> bool {
+        self.before.history == history || self.term.as_ref().is_some_and(|it| it.history == history)
+    }
+
+    /// Returns the rank of a data set, or an estimate if it has none. So no data set holds up an election for good.
+    pub(super) fn estimate(&self, history: &str, offset: u64) -> Rank {
+        self.rank(history, offset)
+            .unwrap_or(match (self.knows(history), offset) {
+                // A copy has failed to load, and has left nothing.
+                (true, _) => Rank::default(),
+                // The server has restarted from a snapshot without a replication id.
+                (false, ..=1) => self.before.rank.unwrap_or(Rank::UNNUMBERED),
+                // It has copied from a later primary, which had all of the earlier terms.
+                (false, _) => Rank::all_of(self.reach),
+            })
     }
 
     /// Returns the rank of a data set that the server reports.
@@ -145,7 +182,7 @@ impl Record {
             before: Held {
                 history: history.to_owned(),
                 offset,
-                rank: self.rank(history, offset),
+                rank: Some(self.estimate(history, offset)),
             },
             memory: if self.is_whole(history, offset) {
                 Memory::Kept
@@ -174,16 +211,12 @@ impl Record {
         });
         let has_log = start.loaded.as_ref().is_some_and(|it| it.is_log);
         let logged = self.logged.filter(|_| has_log);
-        let all_of = |ballot| Rank {
-            ballot,
-            offset: u64::MAX,
-        };
         Self {
-            term: self.term.clone().filter(|it| !it.history.is_empty()),
+            term: self.term.clone().filter(Term::is_promoted),
             before: Held {
                 history: history.to_owned(),
                 offset,
-                rank: Some(estimate.max(logged.map(all_of)).unwrap_or_default()),
+                rank: Some(estimate.max(logged.map(Rank::all_of)).unwrap_or_default()),
             },
             memory: if logged == Some(self.reach) {
                 Memory::Kept

@@ -37,7 +37,7 @@ pub fn verdict(
     let counted = statement.counted.iter();
     let copies = 1 + counted.filter(|it| having.contains(&it.as_str())).count();
     // A primary takes a new replication id for its first replica. Its elector has to record that.
-    if statement.serves && term.history == history && copies >= record.voters.majority() {
+    if statement.serves && term.history == history && copies >= record.voters.copies_needed() {
         Verdict::Release
     } else {
         Verdict::Wait

@@ -1,363 +1,242 @@
-//! Runs the electors' own code in random orders, with old answers, cuts and crashes, and tables for single rules.
+//! Tables for single rules. `tests/durable_model/` runs the electors as a whole.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use proptest::prelude::*;
+use std::collections::BTreeMap;
 
 use super::*;
-use crate::limits::BALLOT_PATIENCE;
+use crate::{Plan, fixture::seen, observation::Seen};
 
-const ERA: Era = Era {
-    generation: 1,
-    switches: 1,
-};
+/// A record as the charm wrote it before its format had a number.
+const RECORD_0: &str = r#"{"era":{"generation":1,"switches":1},"unit":0,"promised":{"round":2,"unit":0},"reach":{"round":2,"unit":0},"term":{"ballot":{"round":2,"unit":0},"history":"b","start":5},"before":{"history":"a","offset":5,"rank":{"ballot":{"round":1,"unit":1},"offset":5}},"memory":"kept","crashes":7,"logged":{"round":2,"unit":0},"voters":{"version":[{"round":2,"unit":0},4],"units":[0,1,2],"grown":[{"round":1,"unit":1},2],"from":5,"settled":true,"since":1700000000}}"#;
 
-/// A unit. Its data is a list of writes, and its offset their number plus 2.
-#[derive(Clone, Default)]
-struct Unit {
-    record: Option<Record>,
-    start: Start,
-    statement: Option<Statement>,
-    /// `None` for a primary, and its own number while it is detached.
-    follows: Option<Voter>,
-    history: u64,
-    earlier: Option<(u64, usize)>,
-    data: Vec<u64>,
-    acknowledged: BTreeMap<Voter, u64>,
-    /// The last answers of the others, however old.
-    heard: BTreeMap<Voter, Peer>,
-    standing: Standing,
-    /// Its steps since its last promise. They are its clock.
-    steps: u32,
+/// The same for a statement, with `RECORD` in place of its record.
+const STATEMENT_0: &str = r#"{"era":{"generation":1,"switches":1},"unit":0,"standing":"member","ready":true,"record":RECORD,"vote":{"ballot":null,"rank":{"ballot":{"round":2,"unit":0},"offset":9},"whole":true,"exact":true,"led":true,"reach":{"round":2,"unit":0},"fit":true},"serves":true,"counted":["10.0.0.1"],"fulfilled":null}"#;
+
+/// The same for the record of a start.
+const START_0: &str = r#"{"crashes":7,"loaded":{"history":"a","offset":3,"is_log":true}}"#;
+
+fn record() -> Record {
+    format::decode(RECORD_0.as_bytes()).unwrap()
 }
 
-impl Unit {
-    fn offset(&self) -> u64 {
-        self.data.len() as u64 + 2
+/// Reads a document and writes it again.
+fn rewritten<T: Serialize + serde::de::DeserializeOwned>(text: &str) -> String {
+    String::from_utf8(format::encode(
+        &format::decode::<T>(text.as_bytes()).unwrap(),
+    ))
+    .unwrap()
+}
+
+/// An elector of format 0 ignores fields that it does not know, so it reads everything that only adds to its own.
+#[test]
+fn format_1_is_format_0_with_more_fields() {
+    let with = |text: &str, more: &str| format!("{}{more}}}", &text[..text.len() - 1]);
+    let numbered = |text: &str| text.replacen('{', r#"{"version":1,"#, 1);
+    let record = with(RECORD_0, r#","cause":null"#);
+    assert_eq!(rewritten::<Record>(RECORD_0), numbered(&record));
+    assert_eq!(rewritten::<Start>(START_0), numbered(START_0));
+    let more = r#","confirmed":false,"trouble":null,"pulse":null"#;
+    let statement = numbered(&with(&STATEMENT_0.replace("RECORD", &record), more));
+    assert_eq!(
+        rewritten::<Statement>(&STATEMENT_0.replace("RECORD", RECORD_0)),
+        statement
+    );
+
+    let filled = (statement.replace(r#""cause":null"#, r#""cause":"switchover""#)).replace(
+        r#""trouble":null,"pulse":null"#,
+        r#""trouble":"storage","pulse":12"#,
+    );
+    assert_eq!(rewritten::<Statement>(&filled), filled);
+    let later = filled
+        .replace("switchover", "later")
+        .replace("storage", "later");
+    let later: Statement =
+        format::decode(later.replacen('{', r#"{"new":1,"#, 1).as_bytes()).unwrap();
+    assert_eq!(later.trouble, Some(Trouble::Unknown));
+}
+
+#[test]
+fn a_damaged_or_newer_record_is_an_error() {
+    let decode = |text: &str| {
+        format::decode::<Record>(text.as_bytes())
+            .unwrap_err()
+            .to_string()
+    };
+    let newer = RECORD_0.replacen('{', r#"{"version":2,"#, 1);
+    assert_eq!(decode(&newer), "a newer charm has written it, in format 2");
+    for damaged in [
+        "",
+        "{}",
+        &RECORD_0[..100],
+        &RECORD_0.replace("promised", "promise"),
+    ] {
+        assert!(decode(damaged).starts_with("it is damaged"), "{damaged}");
     }
 }
 
-#[derive(Default)]
-struct World {
-    units: Vec<Unit>,
-    ids: u64,
-    released: BTreeSet<u64>,
-    /// The latest ballot in which something was released.
-    released_in: Ballot,
-    elections: usize,
+#[test]
+fn only_three_voters_hold_replies() {
+    for (units, since, expected) in [
+        (1, None, 1),
+        (2, None, 1),
+        (2, Some(1), 2),
+        (3, None, 2),
+        (5, Some(1), 3),
+    ] {
+        let voters = Voters {
+            units: (0..units).collect(),
+            since,
+            ..Voters::default()
+        };
+        assert_eq!(voters.copies_needed(), expected, "{units} {since:?}");
+    }
 }
 
-impl World {
-    fn new(count: usize) -> Self {
-        let unit = |index| Unit {
-            follows: (index > 0).then_some(0),
-            standing: Standing::Member,
-            ..Unit::default()
-        };
-        let mut world = Self {
-            units: (0..count).map(unit).collect(),
-            ..Self::default()
-        };
-        world.calm_down();
-        world.elections = 0;
-        world
-    }
-
-    fn id(&mut self) -> u64 {
-        self.ids += 1;
-        self.ids
-    }
-
-    fn hear(&mut self, me: usize, other: usize) {
-        let unit = &self.units[other];
-        let peer = Peer {
-            host: other.to_string(),
-            primary: unit.follows.is_none(),
-            history: unit.history.to_string(),
-            offset: unit.offset(),
-            statement: unit.statement.clone(),
-        };
-        if me != other {
-            self.units[me].heard.insert(other as u64, peer);
-        }
-    }
-
-    fn step(&mut self, me: usize, primary_is_lost: bool) {
-        let (id, count) = (self.id(), self.units.len() as u64);
-        let unit = &mut self.units[me];
-        let orders = Orders {
-            era: ERA,
-            unit: me as u64,
-            standing: unit.standing,
-            ready: true,
-            members: (0..count).collect(),
-            ..Orders::default()
-        };
-        let server = Server {
-            follows: match unit.follows {
-                None => Follows::Nobody,
-                Some(it) if it == me as u64 => Follows::Itself,
-                Some(it) => Follows::Unit(it),
-            },
-            history: unit.history.to_string(),
-            offset: unit.offset(),
-            has_earlier: unit.earlier.is_some(),
-            acknowledged: unit.acknowledged.clone(),
-            fit: true,
-            syncs_always: false,
-            has_whole_log: false,
-        };
-        unit.steps += 1;
-        let without_primary = BALLOT_PATIENCE;
-        let since_promise = BALLOT_PATIENCE * if primary_is_lost { 20 } else { unit.steps } / 20;
-        let view = View {
-            orders: &orders,
-            record: unit.record.as_ref(),
-            start: &unit.start,
-            server: &server,
-            peers: &unit.heard,
-            waited: Waited {
-                primary_is_lost,
-                disk_is_lost: false,
-                without_primary,
-                since_promise,
-            },
-            preferred: None,
-            now: 1,
-        };
-        let (statement, act) = (view.statement(), view.next());
-        unit.statement = Some(statement);
-        match act {
-            None => {}
-            Some(Act::Write(record)) => {
-                if unit.record.as_ref().map(|it| it.promised) != Some(record.promised) {
-                    unit.steps = 0;
-                }
-                unit.record = Some(*record);
-            }
-            Some(Act::Forget) => panic!("unit {me} gives up its record"),
-            Some(Act::Detach) => unit.follows = Some(me as u64),
-            Some(Act::Follow(primary)) => unit.follows = Some(primary),
-            Some(Act::Promote) => {
-                unit.earlier = Some((unit.history, unit.data.len()));
-                (unit.follows, unit.history) = (None, id);
-                unit.acknowledged.clear();
-                self.elections += 1;
-            }
-        }
-    }
-
-    /// Lets a replica receive up to `most` writes. One that cannot resume copies everything.
-    fn replicate(&mut self, me: usize, most: usize) {
-        let source = self.units[me]
-            .follows
-            .map(|it| usize::try_from(it).unwrap());
-        let Some(source) = source.filter(|it| self.units[*it].follows.is_none()) else {
-            return;
-        };
-        let (from, unit) = (self.units[source].clone(), &mut self.units[me]);
-        let can_resume = unit.history == from.history
-            || from
-                .earlier
-                .is_some_and(|(id, until)| id == unit.history && unit.data.len() <= until);
-        let length = if can_resume {
-            unit.data.len().saturating_add(most)
-        } else {
-            usize::MAX
-        };
-        (unit.data, unit.history) = (
-            from.data.iter().copied().take(length).collect(),
-            from.history,
+#[test]
+fn a_step_that_breaks_an_invariant_is_refused() {
+    let (record, ballot) = (record(), |round, unit| Ballot { round, unit });
+    let server = Server {
+        follows: Follows::Nobody,
+        history: "b".to_owned(),
+        offset: 9,
+        earlier: None,
+        acknowledged: BTreeMap::new(),
+        trouble: None,
+        can_record: true,
+        logs: true,
+        syncs_always: false,
+        has_whole_log: false,
+    };
+    let view = View {
+        orders: &Orders::default(),
+        record: Some(&record),
+        start: &Start::default(),
+        server: &server,
+        peers: &BTreeMap::new(),
+        waited: Waited::default(),
+        preferred: None,
+        now: 0,
+    };
+    let changed = |change: &dyn Fn(&mut Record)| {
+        let mut next = record.clone();
+        change(&mut next);
+        Act::from(next)
+    };
+    for (act, expected) in [
+        (Act::Promote, "only the detached server"),
+        (Act::Follow(1), "a server only follows"),
+        (
+            changed(&|it| it.reach = ballot(3, 1)),
+            "a unit has promised",
+        ),
+        (
+            changed(&|it| (it.term, it.reach) = (None, ballot(1, 1))),
+            "promises never",
+        ),
+        (
+            changed(&|it| it.voters.version.1 = 3),
+            "the set of voters never",
+        ),
+        (
+            changed(&|it| it.voters.units = [0].into()),
+            "a primary changes one",
+        ),
+        (
+            changed(&|it| it.term.as_mut().unwrap().history.clear()),
+            "only a detached candidate",
+        ),
+    ] {
+        assert!(
+            view.permit(&act).unwrap_err().starts_with(expected),
+            "{expected}"
         );
-        let offset = unit.offset();
-        self.units[source].acknowledged.insert(me as u64, offset);
     }
-
-    fn write(&mut self, me: usize) {
-        let id = self.id();
-        if self.units[me].follows.is_none() {
-            self.units[me].data.push(id);
-        }
-    }
-
-    /// Passes a barrier whose marker is the last write.
-    fn release(&mut self, me: usize) {
-        let unit = &self.units[me];
-        let said = unit.statement.as_ref().filter(|_| unit.follows.is_none());
-        let Some((statement, term)) = said.and_then(|it| Some((it, it.office()?))) else {
-            return;
-        };
-        let having = unit.acknowledged.iter().filter(|it| *it.1 >= unit.offset());
-        let having: Vec<String> = having.map(|it| it.0.to_string()).collect();
-        let having: Vec<&str> = having.iter().map(String::as_str).collect();
-        let is_marked = unit.offset() > term.start;
-        if is_marked
-            && verdict(
-                statement,
-                (ERA, term.ballot),
-                &unit.history.to_string(),
-                &having,
-            ) == Verdict::Release
-        {
-            self.released.extend(&unit.data);
-            self.released_in = self.released_in.max(term.ballot);
-        }
-    }
-
-    /// Crashes a server, if a majority of every known set of voters keeps its memory, and has a record of its data.
-    fn crash(&mut self, me: usize, with_disk: bool) {
-        let is_whole = |index: &&Voter| {
-            let unit = &self.units[usize::try_from(**index).unwrap()];
-            let record = unit
-                .record
-                .as_ref()
-                .filter(|it| it.crashes == unit.start.crashes);
-            **index != me as u64
-                && record.is_some_and(|it| {
-                    it.memory == Memory::Kept
-                        && it.is_whole(&unit.history.to_string(), unit.offset())
-                })
-        };
-        let mut sets = self
-            .units
-            .iter()
-            .filter_map(|it| Some(&it.record.as_ref()?.voters));
-        if sets.all(|it| it.units.iter().filter(is_whole).count() >= it.majority()) {
-            let (id, old) = (self.id(), std::mem::take(&mut self.units[me]));
-            self.units[me] = Unit {
-                record: old.record.filter(|_| !with_disk),
-                start: Start {
-                    crashes: id,
-                    loaded: None,
-                },
-                follows: Some(me as u64),
-                history: id,
-                standing: old.standing,
-                ..Unit::default()
-            };
-        }
-    }
-
-    /// One round in which the units of `side` hear each other.
-    fn round(&mut self, side: u8, primary_is_lost: bool) {
-        let inside: Vec<usize> = (0..self.units.len())
-            .filter(|it| side >> it & 1 == 1)
-            .collect();
-        for &me in &inside {
-            self.units[me].heard.clear();
-            for other in &inside {
-                self.hear(me, *other);
-            }
-            self.step(me, primary_is_lost);
-            if self.units[me].follows.is_some_and(|it| side >> it & 1 == 1) {
-                self.replicate(me, 1);
-            }
-        }
-    }
-
-    fn calm_down(&mut self) {
-        for _ in 0..60 {
-            self.round(u8::MAX, false);
-            (0..self.units.len()).for_each(|me| self.replicate(me, usize::MAX));
-        }
-    }
-
-    fn check(&self) {
-        for unit in self.units.iter().filter(|it| it.follows.is_none()) {
-            let term = unit.record.as_ref().and_then(Record::office);
-            if term.is_some_and(|it| it.ballot >= self.released_in) {
-                assert!(
-                    self.released.iter().all(|it| unit.data.contains(it)),
-                    "a released write is lost"
-                );
-            }
-        }
-    }
-
-    fn play(&mut self, (kind, one, other): (u8, u8, u8)) {
-        let [me, peer] = [one, other].map(|it| usize::from(it) % self.units.len());
-        match kind {
-            0..8 => self.step(me, other % 2 == 0),
-            8..12 => self.hear(me, peer),
-            12 => drop(self.units[me].heard.remove(&(peer as u64))),
-            13..16 => self.replicate(me, usize::from(other % 3)),
-            16 | 17 => (0..self.units.len()).for_each(|it| self.write(it)),
-            18 => self.crash(me, other % 4 == 0),
-            19 if other % 3 == 0 => self.units[me].standing = Standing::Leaving,
-            19 => self.units[me].standing = Standing::Member,
-            // Anybody may detach a server, as a switchover does.
-            20 => self.units[me].follows = Some(me as u64),
-            _ => (0..other % 8).for_each(|_| self.round(one, true)),
-        }
-        (0..self.units.len()).for_each(|it| self.release(it));
-        self.check();
-    }
+    assert_eq!(view.permit(&record.promising(ballot(3, 1)).into()), Ok(()));
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+/// Observes three voters, with one letter for each one's elector: it `w`orks, `h`angs, has a `f`ull storage, or its
+/// server has `c`rashed.
+fn with_electors(case: &str, electors: &str) -> crate::Observation {
+    let mut seen = seen(case);
+    seen.app.durable_switches = 1;
+    seen.local.term_record = Some(record());
+    for (server, letter) in seen.servers.values_mut().zip(electors.chars()) {
+        if let Seen::Known(server) = server {
+            server.elector = Some(Elector {
+                hangs: letter == 'h',
+                trouble: (letter == 'f').then_some(Trouble::Storage),
+                era: Some(record().era),
+                ordered: record().era,
+                has_crashed: letter == 'c',
+            });
+        }
+    }
+    seen
+}
 
-    #[test]
-    fn no_released_write_is_lost_and_a_primary_comes_back(
-        count in prop::sample::select(vec![3, 3, 4, 5]),
-        events in prop::collection::vec((0..28_u8, any::<u8>(), any::<u8>()), 0..150),
-    ) {
-        let mut world = World::new(count);
-        for event in events {
-            world.play(event);
-        }
-        for unit in &mut world.units {
-            unit.standing = Standing::Member;
-        }
-        world.calm_down();
-        let primaries: Vec<&Unit> = world.units.iter().filter(|it| it.follows.is_none()).collect();
-        prop_assert_eq!(primaries.len(), 1);
-        prop_assert!(world.released.iter().all(|it| primaries[0].data.contains(it)));
-        prop_assert!(world.units.iter().all(|it| it.data == primaries[0].data));
-        prop_assert_eq!(primaries[0].record.as_ref().unwrap().voters.units.len(), count);
+#[test]
+fn data_is_called_possibly_lost_only_if_nothing_milder_holds_up_the_election() {
+    for (electors, expected) in [
+        ("-ww", ""),
+        (
+            "-wh",
+            ": valkey/2 cannot vote: its gateway does not respond",
+        ),
+        (
+            "-wf",
+            ": valkey/2 cannot vote: its storage is full or read-only",
+        ),
+        ("-wc", ": valkey/0 may have the newest durable writes"),
+    ] {
+        let plan: Plan = crate::plan(&with_electors("me=1 0:X 1:R 2:R", electors));
+        let expected = format!("waiting for the election of a primary{expected}");
+        assert_eq!(plan.reason().unwrap().to_string(), expected);
     }
 }
 
 #[test]
-fn a_majority_elects_without_the_primary_and_a_minority_disturbs_nobody() {
-    let mut world = World::new(5);
-    (0..30).for_each(|_| world.round(0b11000, true));
-    world.calm_down();
-    assert_eq!(world.elections, 0);
-    (0..30).for_each(|_| world.round(0b11100, true));
-    assert_eq!(world.elections, 1);
-    world.write(2);
-    world.write(0);
-    (0..3).for_each(|_| world.round(0b11100, false));
-    (0..3).for_each(|_| world.round(0b00011, false));
-    world.release(0);
-    assert!(world.released.is_empty());
-    world.release(2);
-    assert_eq!(world.released.len(), 1);
-}
-
-#[test]
-fn nobody_stands_against_a_winner_that_is_being_promoted() {
-    let mut world = World::new(3);
-    (0..2).for_each(|_| world.round(0b110, true));
-    world.step(2, true);
-    world.calm_down();
-    assert_eq!(world.elections, 1);
-}
-
-#[test]
-fn a_winner_that_is_detached_right_after_its_promotion_keeps_its_rank() {
-    let mut world = World::new(3);
-    for _ in 0..30 {
-        if world.elections == 0 {
-            world.round(0b110, true);
+fn a_long_hook_leaves_its_era_only_when_every_member_has() {
+    let is_elected = |electors: &str, with_record: usize| {
+        let mut seen = with_electors("me=0 0:P 1:R 2:R", electors);
+        let era = seen.app.era();
+        seen.local.term_record = None;
+        for unit in seen.units.values_mut() {
+            unit.data.settled = Some(era);
         }
+        for (index, server) in seen.servers.values_mut().enumerate() {
+            if let Seen::Known(server) = server {
+                let elector = server.elector.as_mut().unwrap();
+                elector.ordered = era;
+                elector.ordered.switches += u64::from(index > 0);
+                elector.era = (index == with_record).then_some(era);
+            }
+        }
+        seen.is_elected()
+    };
+    assert!(!is_elected("www", 3));
+    assert!(is_elected("www", 2));
+    assert!(is_elected("wwh", 3));
+}
+
+#[test]
+fn a_switchover_needs_a_target_and_a_majority_that_can_vote() {
+    for (electors, expected) in [
+        ("wfw", Ok("valkey/2")),
+        ("wwh", Ok("valkey/1")),
+        (
+            "whf",
+            Err(
+                "valkey/1 has a gateway that does not respond, valkey/2 cannot write to its storage",
+            ),
+        ),
+        (
+            "fwh",
+            Err("valkey/1 would get too few votes, valkey/2 has a gateway that does not respond"),
+        ),
+    ] {
+        let seen = with_electors("me=0 0:P 1:R 2:R", electors);
+        let target = seen.takeover_target(&seen.me).map(|it| it.to_string());
+        assert_eq!(target.as_deref().map_err(String::as_str), expected);
     }
-    world.units[1].follows = Some(1);
-    world.step(1, true);
-    let unit = &world.units[1];
-    let record = unit.record.as_ref().unwrap();
-    assert!(record.is_whole(&unit.history.to_string(), unit.offset()));
 }
 
 /// Reads votes such as `0:2.5L`: unit 0 has offset 5 of round 2 and has led it. `?` has lost its memory, `~` has only a
@@ -421,7 +300,7 @@ fn the_choice_among_three_voters() {
 
 #[test]
 fn only_a_primary_whose_log_had_every_write_keeps_its_memory_through_a_crash() {
-    let record = World::new(3).units[0].record.clone().unwrap();
+    let record = record();
     for (logged, is_log, kept) in [
         (true, true, true),
         (true, false, false),
@@ -432,7 +311,7 @@ fn only_a_primary_whose_log_had_every_write_keeps_its_memory_through_a_crash() {
             ..record.clone()
         };
         let loaded = Loaded {
-            history: "0".to_owned(),
+            history: "b".to_owned(),
             offset: 7,
             is_log,
         };

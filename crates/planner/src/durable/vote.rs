@@ -18,7 +18,7 @@ use super::{Ballot, Rank, Record, Voter, Voters};
 pub struct Vote {
     /// The ballot for which it counts. It has one only after the server was detached, and acknowledges nothing more.
     pub ballot: Option<Ballot>,
-    /// What the server holds, as far as that is known.
+    /// What the server holds. Only the electors of format 0 leave it out.
     pub rank: Option<Rank>,
     /// Whether that includes everything that it has acknowledged.
     pub whole: bool,
@@ -28,7 +28,7 @@ pub struct Vote {
     pub led: bool,
     /// The latest term in which its acknowledgements may have counted.
     pub reach: Ballot,
-    /// Whether it can write to its disk.
+    /// Whether it could take writes as the primary.
     pub fit: bool,
 }
 
@@ -36,15 +36,15 @@ impl Vote {
     /// Returns the vote of a server at `history` and `offset`.
     #[must_use]
     pub fn of(record: &Record, history: &str, offset: u64, detached: bool, fit: bool) -> Self {
-        let rank = record.rank(history, offset);
+        let rank = record.estimate(history, offset);
         let whole = record.is_whole(history, offset);
         let in_term = record.term.as_ref().is_some_and(|it| it.history == history);
         Self {
             ballot: (detached && record.is_pending()).then_some(record.promised),
-            rank,
+            rank: Some(rank),
             whole,
             exact: whole || in_term,
-            led: rank.is_some_and(|it| it.ballot.round > 0 && it.ballot.unit == record.unit),
+            led: rank.ballot.round > 0 && rank.ballot.unit == record.unit,
             reach: record.reach,
             fit,
         }
@@ -74,6 +74,25 @@ pub struct Choice {
     pub certain: bool,
 }
 
+/// Returns the units that certainly have every released write, by the votes that were `given` so far. Each of them is
+/// as safe as the others. The first one is the favourite.
+pub(super) fn certain_winners(
+    voters: &Voters,
+    given: &BTreeMap<Voter, Vote>,
+    preferred: Option<Voter>,
+) -> Vec<Voter> {
+    let cast = || given.iter().filter(|(unit, _)| voters.has(**unit));
+    let covered = |vote: &Vote| cast().filter(|(_, other)| vote.covers(other)).count();
+    let mut winners: Vec<_> = cast()
+        .filter(|(_, vote)| covered(vote) >= voters.majority())
+        .collect();
+    winners.sort_by_key(|(unit, vote)| {
+        let wanted = preferred == Some(**unit);
+        Reverse((vote.fit, vote.rank, wanted, !vote.led, Reverse(**unit)))
+    });
+    winners.into_iter().map(|(unit, _)| *unit).collect()
+}
+
 /// Chooses the next primary from the votes that were `given` so far; `None` if they are not enough. The voters in `gone` never vote
 /// again. `preferred` wins among equals.
 #[must_use]
@@ -84,14 +103,7 @@ pub fn choose(
     preferred: Option<Voter>,
 ) -> Option<Choice> {
     let cast = || given.iter().filter(|(unit, _)| voters.has(**unit));
-    let covered = |vote: &Vote| cast().filter(|(_, other)| vote.covers(other)).count();
-    let certain = cast()
-        .filter(|(_, vote)| covered(vote) >= voters.majority())
-        .max_by_key(|(unit, vote)| {
-            let wanted = preferred == Some(**unit);
-            (vote.fit, vote.rank, wanted, !vote.led, Reverse(**unit))
-        });
-    if let Some((unit, _)) = certain {
+    if let Some(unit) = certain_winners(voters, given, preferred).first() {
         return Some(Choice {
             unit: *unit,
             certain: true,

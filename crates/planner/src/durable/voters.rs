@@ -40,6 +40,17 @@ impl Voters {
         majority(self.units.len())
     }
 
+    /// Returns on how many voters a write has to be before its reply. Fewer than three give no guarantee, so their
+    /// primary waits for nobody.
+    #[must_use]
+    pub fn copies_needed(&self) -> usize {
+        if self.since.is_none() && self.units.len() < DURABLE_UNITS_MIN {
+            1
+        } else {
+            self.majority()
+        }
+    }
+
     /// Returns the same set, issued by the primary of `ballot` at `offset`.
     #[must_use]
     pub fn issued(&self, ballot: Ballot, offset: u64) -> Self {
@@ -112,7 +123,10 @@ impl View<'_> {
                 })
         };
         next.settled |= next.units.iter().all(is_ready);
-        let holds = next.settled && next.units.len() >= DURABLE_UNITS_MIN;
+        // The guarantee ends one change after the third voter has left. Then both remaining ones know that, and neither
+        // can be elected without the other.
+        let was_enough = voters.since.is_some() && voters.units.len() >= DURABLE_UNITS_MIN;
+        let holds = next.settled && (next.units.len() >= DURABLE_UNITS_MIN || was_enough);
         next.since = holds.then_some(next.since.unwrap_or(self.now));
         (next != *voters).then(|| next.issued(record.promised, self.server.offset))
     }

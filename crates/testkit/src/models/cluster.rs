@@ -69,6 +69,8 @@ pub struct DiskContent {
     pub(super) log_is_outdated: bool,
     /// The snapshot, with the branch before and the first offset that is not part of it.
     pub(super) snapshot: Option<(Data, Option<(Branch, u64)>)>,
+    /// Whether the snapshot lacks its replication id and offset.
+    pub(super) snapshot_lacks_id: bool,
     pub(super) sentinel: Option<SentinelFile>,
     /// Preserved data sets, oldest first.
     pub(super) kept: Vec<Data>,
@@ -609,13 +611,15 @@ impl Cluster {
         let disk = &self.hosts[host].disk;
         let snapshot = disk.snapshot.filter(|_| from_snapshot);
         let log = disk.log.filter(|_| server.append_only);
+        let resumable = snapshot.is_some() && !disk.snapshot_lacks_id;
         match (snapshot, log) {
+            (Some((data, _)), _) if !resumable => server.data = self.histories.reload(data, new_id),
             (Some((data, earlier)), _) => {
-                server.backlog_from = Some(data.offset + 1);
                 if of.is_some() {
                     server.data = data;
                     server.earlier = earlier;
                 } else {
+                    server.backlog_from = Some(data.offset + 1);
                     server.data = self.histories.promote(data, new_id);
                     server.earlier = Some((data.branch, data.offset + 1));
                 }
@@ -640,7 +644,7 @@ impl Cluster {
             of,
             link: Link::Connect(server.wake),
             down_since: None,
-            resumable: snapshot.is_some(),
+            resumable,
         });
         let data = server.data;
         if of.is_none() {
@@ -679,6 +683,7 @@ impl Cluster {
         if server.append_only && settled {
             let mut held = server.data;
             let last = match (power, slow) {
+                _ if server.settings.get("appendfsync") == Some("always") => None,
                 (true, true) => Some(self.now.saturating_sub(SLOW_FSYNC)),
                 (true, false) => Some(second_before(self.now, server.phase)),
                 // The server does not write to its log while the system syncs it.
@@ -849,6 +854,25 @@ impl Cluster {
     pub fn data_files(&self, name: &str) -> Option<u64> {
         let disk = &self.hosts[self.host(name)].disk;
         (disk.log.is_some() || disk.snapshot.is_some()).then_some(disk.files.into())
+    }
+
+    /// Writes the snapshot of a running server.
+    pub(super) fn save_snapshot(&mut self, host: Host) {
+        let Machine { server, disk, .. } = &mut self.hosts[host];
+        disk.snapshot = Some((server.data, server.earlier));
+        disk.snapshot_lacks_id = !server.saves_its_id();
+        disk.saved_at = self.now;
+        self.replace_files(host);
+    }
+
+    /// Returns whether the snapshot has a replication id and an offset.
+    pub fn snapshot_has_id(&self, name: &str) -> bool {
+        !self.hosts[self.host(name)].disk.snapshot_lacks_id
+    }
+
+    /// Returns whether the disk of a machine is slow.
+    pub fn has_slow_disk(&self, name: &str) -> bool {
+        self.hosts[self.host(name)].slow_disk
     }
 
     /// Returns replication id and offset of the snapshot, and when it was written.

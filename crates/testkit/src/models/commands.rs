@@ -159,10 +159,7 @@ impl Cluster {
                 if self.hosts[host].full_disk {
                     return Err(Failure::Misconf);
                 }
-                let server = &self.hosts[host].server;
-                self.hosts[host].disk.snapshot = Some((server.data, server.earlier));
-                self.hosts[host].disk.saved_at = now;
-                self.replace_files(host);
+                self.save_snapshot(host);
             }
             ServerCommand::Shutdown { save } => return self.shutdown(host, *save),
         }
@@ -328,7 +325,7 @@ impl Cluster {
         // The server refuses as long as its log is not complete, and the charm asks again.
         self.took = server.log_busy_until.saturating_sub(self.now).max(1);
         let data = server.data;
-        let (known, logs) = (server.earlier, server.append_only && !server.is_loading());
+        let logs = server.append_only && !server.is_loading();
         if server
             .attached
             .iter()
@@ -352,9 +349,7 @@ impl Cluster {
         }
         self.disturb(|all| {
             if save {
-                all.hosts[host].disk.snapshot = Some((data, known));
-                all.hosts[host].disk.saved_at = all.now;
-                all.replace_files(host);
+                all.save_snapshot(host);
             }
             all.end_server(host, false);
             let machine = &mut all.hosts[host];

@@ -173,6 +173,7 @@ impl Cluster {
             keys: facts.keys,
             large: false,
             skipped_files: false,
+            elector: None,
             version: None,
             full: false,
         })

@@ -621,7 +621,6 @@ impl Cluster {
         let server = &mut self.hosts[host].server;
         server.earlier = Some((server.data.branch, server.data.offset + 1));
         server.data = data;
-        server.backlog_from = server.backlog_from.or(Some(server.data.offset + 1));
         server.follow = None;
         server.attached.clear();
         server.recount(self.now);
@@ -654,7 +653,6 @@ impl Cluster {
             }
         }
         if was_primary {
-            server.backlog_from = server.backlog_from.or(Some(server.data.offset + 1));
             self.hosts[host].was_primary_until = Some(self.now);
         }
         self.settle();

@@ -275,6 +275,15 @@ impl Server {
         self.follow.is_none()
     }
 
+    /// Returns whether its snapshots get its replication id. A primary needs a backlog for that, and a replica a link
+    /// that it could resume.
+    pub const fn saves_its_id(&self) -> bool {
+        match &self.follow {
+            None => self.backlog_from.is_some(),
+            Some(follow) => follow.resumable || self.link_up(),
+        }
+    }
+
     /// Returns whether its link is up; true for a primary.
     pub const fn link_up(&self) -> bool {
         match &self.follow {

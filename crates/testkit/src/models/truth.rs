@@ -91,6 +91,34 @@ impl Cluster {
         self.hosts[self.host(name)].server.append_only
     }
 
+    /// Returns whether the server of `name` has an append-only file with all of its data.
+    pub fn has_whole_log(&self, name: &str) -> bool {
+        let server = &self.hosts[self.host(name)].server;
+        server.append_only && server.log_busy_until <= self.now
+    }
+
+    /// Returns whether the server of `name` has loaded its data and answers.
+    pub fn answers(&self, name: &str) -> bool {
+        let server = &self.hosts[self.host(name)].server;
+        server.works() && self.now >= server.up_from && !server.is_loading()
+    }
+
+    /// Returns the host that the server of `name` was told to follow.
+    pub fn follows(&self, name: &str) -> Option<&str> {
+        let follow = self.hosts[self.host(name)].server.follow.as_ref()?;
+        Some(&self.names[follow.of])
+    }
+
+    /// Returns whether there is a server at `name` that follows itself, as only electors make it.
+    pub fn is_detached(&self, name: &str) -> bool {
+        self.find(name).is_some() && self.follows(name) == Some(name)
+    }
+
+    /// Returns whether the replica on `name` receives its data late.
+    pub fn lags(&self, name: &str) -> bool {
+        self.hosts[self.host(name)].replication_delay > 0
+    }
+
     /// Returns `min-replicas-to-write` of the server of `name`.
     pub fn min_replicas(&self, name: &str) -> u64 {
         self.hosts[self.host(name)].server.min_replicas

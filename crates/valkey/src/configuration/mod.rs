@@ -40,8 +40,8 @@ pub use server::{
 pub(crate) use server::{BUFFER_LIMIT, buffer_limits};
 pub(crate) use users::without_default;
 pub use users::{
-    DEFAULT_USER, added_users, for_replay, has_role_rights, hashes_in, sentinel_users,
-    server_users, user_in, with_added_users, without_role_rights,
+    DEFAULT_USER, added_users, for_replay, has_role_rights, hashes_in, names_role_right,
+    sentinel_users, server_users, user_in, with_added_users, without_role_rights,
 };
 
 /// Error for a setting that cannot be written to a configuration file.

@@ -60,6 +60,13 @@ pub fn without_role_rights(file: &str) -> String {
     file.replacen(ROLE_RIGHTS, "", 1)
 }
 
+/// Returns whether a server's refusal is about a command that changes its role.
+#[must_use]
+pub fn names_role_right(refusal: &str) -> bool {
+    let mut commands = ROLE_RIGHTS.split(" +").skip(1);
+    commands.any(|command| refusal.contains(&format!("'{command}'")))
+}
+
 /// Returns whether Sentinel may change the role of a server that lists these `users`.
 #[must_use]
 pub fn has_role_rights(users: &str) -> bool {

@@ -52,6 +52,16 @@ impl Cluster {
             [b"PING"] => return self.order(host, &ServerCommand::Ping),
             // The watcher looks for the keys of a restore or an import, which the models do not have.
             [b"MEMORY", b"USAGE", _] => Value::Nil,
+            // A script without flags may write, so a pause holds it back.
+            [b"EVAL", _, b"0"] if server.paused_until > self.now => return Outcome::Waits,
+            [b"EVAL", _, b"0"] => Value::Int(0),
+            [b"WAITAOF", b"1", b"0", _] if server.append_only => {
+                let is_whole = server.log_busy_until <= self.now;
+                Value::Array(vec![Value::Int(is_whole.into()), Value::Int(0)])
+            }
+            [b"WAITAOF", ..] => {
+                error("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
+            }
             [b"EVAL", script, b"1", _, arguments @ ..] => {
                 return self.lease_script(host, script, arguments);
             }
