@@ -84,7 +84,8 @@ def optimise(tests: Sequence[Test], names: Sequence[str]) -> list[Test]:
     """Returns the tests, with optimised builds of those programs of the charm's package that are among `names`."""
     fast = {}
     for name in {test.program.name for test in tests}.intersection(names):
-        [fast[name]] = build(["--profile", "simulate", "--package", "valkey-operator", "--test", name])
+        package = ["--package", "valkey-operator", "--no-default-features"]
+        [fast[name]] = build(["--profile", "simulate", *package, "--test", name])
     return [Test(fast.get(test.program.name, test.program), test.path) for test in tests]
 
 
