@@ -4,14 +4,32 @@ use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
+use std::time::Duration;
 
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
+use tokio::time::{sleep, timeout};
 
 use super::{WorkloadError, beneath};
-use crate::limits::FILE_READ_BYTES_MAX;
+use crate::limits::{FILE_READ_BYTES_MAX, SERVICE_POLL};
 
 /// Mode of files that only this user may read.
 pub(super) const PRIVATE: u32 = 0o600;
+
+/// Waits up to `limit` until no other process has locked `file`. The lock lasts while the result is open.
+pub(super) async fn lock(file: File, limit: Duration) -> io::Result<File> {
+    let locked = async {
+        loop {
+            match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+                Err(Errno::WOULDBLOCK | Errno::INTR) => sleep(SERVICE_POLL).await,
+                result => return result,
+            }
+        }
+    };
+    timeout(limit, locked).await??;
+    Ok(file)
+}
 
 /// Runs file operations on a blocking thread, so that a slow disk does not delay network I/O.
 pub(super) async fn blocking<T: Send + 'static>(

@@ -185,22 +185,11 @@ pub(super) fn ended_at_once(service: Service, status: ExitStatus, log: String) -
 impl ProcessWorkload {
     /// Keeps a hook and the watcher from starting the same service at the same time, which would run it twice.
     async fn lock_starts(&self) -> Result<std::fs::File, WorkloadError> {
-        use rustix::fs::{FlockOperation, flock};
         // A full disk may have no room for a lock file.
         let path = self.layout.logs();
-        let locked = async {
-            let directory = crate::beneath::open_dir(&path)?;
-            while flock(&directory, FlockOperation::NonBlockingLockExclusive)
-                == Err(rustix::io::Errno::WOULDBLOCK)
-            {
-                tokio::time::sleep(crate::limits::SERVICE_POLL).await;
-            }
-            Ok(directory)
-        };
-        tokio::time::timeout(crate::limits::SERVICE_START_LIMIT, locked)
-            .await
-            .unwrap_or_else(|elapsed| Err(elapsed.into()))
-            .map_err(WorkloadError::file("lock", &path))
+        let limit = crate::limits::SERVICE_START_LIMIT;
+        let locked = async { files::lock(crate::beneath::open_dir(&path)?, limit).await };
+        locked.await.map_err(WorkloadError::file("lock", &path))
     }
 }
 

@@ -15,7 +15,6 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -163,14 +162,7 @@ impl PebbleWorkload {
     /// the result exists. Returns `None` if that fails, or if the time is up.
     pub async fn lock_end(&self, limit: Duration) -> Option<std::fs::File> {
         let file = files::open_append(&self.layout().run().join("pod-end.lock")).ok()?;
-        let deadline = Instant::now() + limit;
-        while flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
-            if Instant::now() >= deadline {
-                return None;
-            }
-            sleep(SERVICE_POLL).await;
-        }
-        Some(file)
+        files::lock(file, limit).await.ok()
     }
 
     /// Returns the lines that the charm's own services have logged since the last call. They have no other way out of
