@@ -56,6 +56,7 @@ class Tier:
     tests: list[str]
     again: list[str] = field(default_factory=list)
     together: bool = False
+    alone: list[str] = field(default_factory=list)
     optimised: list[str] = field(default_factory=list)
 
 
@@ -107,7 +108,8 @@ def assign(programs: Sequence[Program], tiers: dict[str, Tier]) -> dict[Test, st
         else:
             problems.append(f"{test.name} is in no tier")
     for tier in tiers.values():
-        unused = [entry for entry in tier.tests + tier.again if not any(it.name.startswith(entry) for it in tests)]
+        listed = tier.tests + tier.again + tier.alone
+        unused = [entry for entry in listed if not any(it.name.startswith(entry) for it in tests)]
         problems += [f"no test begins with {entry}" for entry in unused]
     ignored = [test for program in programs for test in tests_of(program, "--ignored")]
     problems += [f"{test.name} is ignored, and needs a tier instead" for test in ignored]
@@ -136,9 +138,12 @@ class Runner:
         jobs: dict[Program | Test, list[Test]] = {}
         for test in tests:
             jobs.setdefault(test.program if self.tier.together else test, []).append(test)
+        alone = [job for job in jobs.values() if job[0].name.startswith(tuple(self.tier.alone))]
+        others = [job for job in jobs.values() if job not in alone]
         pool = ThreadPoolExecutor(self.tier.jobs)
         try:
-            return sum(pool.map(self.run_job, jobs.values()))
+            failed = sum(pool.map(self.run_job, others))
+            return failed + sum(pool.submit(self.run_job, job).result() for job in alone)
         finally:
             # After an interrupt, the tests are still there: each has a process group of its own.
             pool.shutdown(wait=False, cancel_futures=True)

@@ -165,12 +165,10 @@ fn examine_sentinel(
         .filter(|host| **host != unit.host);
     expect_members(&sentinel, "Sentinels", &sentinels, peers)?;
     for peer in sentinels.list() {
-        expect(
-            &sentinel,
-            "flags of a Sentinel",
-            &peer.field("flags").unwrap_or_default(),
-            "sentinel",
-        )?;
+        // Valkey 9 keeps a peer's last opinion of the primary. Each Sentinel is asked for its present one above.
+        let flags = peer.field("flags").unwrap_or_default();
+        let flags = flags.replace(",master_down", "");
+        expect(&sentinel, "flags of a Sentinel", &flags, "sentinel")?;
     }
     // After a pause of the machine, a Sentinel starts no failover for 30 s.
     let view = info(&mut wire, "sentinel", &sentinel)?;
