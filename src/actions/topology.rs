@@ -179,6 +179,7 @@ fn votes(seen: &Observation, unit: &UnitName) -> Option<String> {
         None if seen.has_crashed(unit) => {
             "no: it has crashed, and has not caught up yet".to_owned()
         }
+        None if seen.is_paused(unit) => "no: its writes are paused".to_owned(),
         None => "no".to_owned(),
     })
 }

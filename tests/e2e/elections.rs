@@ -214,6 +214,8 @@ fn a_primary_whose_writes_stay_paused_is_replaced() {
         "the primary's writes were paused"
     );
     hooks::says(&model, &other.name, &["are paused; run CLIENT UNPAUSE"]);
+    let topology = document(&model, other, "show-topology");
+    assert_eq!(topology["fault-tolerance"]["voters"], 2, "{topology}");
     call(&model, paused, &["CLIENT", "UNPAUSE"]);
     gateway::durable(&model, 3);
 }
@@ -228,6 +230,17 @@ fn a_primary_whose_clients_are_all_paused_is_replaced() {
     model.handle(&["kill", &paused.name]);
     model.handle(&["reboot", &paused.name]);
     gateway::durable(&model, 3);
+}
+
+#[test]
+fn a_gateway_has_no_primary_while_that_is_silent() {
+    let (model, two) = deployed(2, &[]);
+    let replica = &two.replicas[0];
+    await_metric(&model, replica, "valkey_gateway_has_primary 1");
+    model.handle(&["freeze", &two.primary.name]);
+    await_metric(&model, replica, "valkey_gateway_has_primary 0");
+    model.handle(&["thaw", &two.primary.name]);
+    await_metric(&model, replica, "valkey_gateway_has_primary 1");
 }
 
 #[test]
@@ -246,6 +259,9 @@ fn a_unit_that_restarts_without_a_majority_names_the_missing_votes() {
             "may have the newest durable writes",
         ],
     );
+    let verified = model.run(alone, "verify", &[]).all();
+    let is_named = verified.contains(&format!("{alone} follows no primary"));
+    assert!(is_named, "{verified}");
 }
 
 #[test]

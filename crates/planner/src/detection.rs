@@ -11,6 +11,16 @@ use crate::limits::{
     PAUSE_REMEMBERED, SERVER_DETECTION_MIN,
 };
 
+/// The length of a `PING` in the replication stream.
+const PING_BYTES: u64 = 14;
+
+/// Returns whether a replica has received only a `PING` between two offsets. A primary whose clients are paused still
+/// sends those, so they show that its machine runs, and not that it serves.
+#[must_use]
+pub const fn is_only_ping(before: u64, after: u64) -> bool {
+    after.saturating_sub(before) == PING_BYTES
+}
+
 /// The silences that a primary asks the other units to tolerate. It sends them with every heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Detection {

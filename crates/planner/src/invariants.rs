@@ -126,12 +126,15 @@ fn server_violations(
         syncing,
     } = &server.role
     {
+        let is_detached = seen.host_of(unit) == Some(of.as_str());
         if let Some(progress) = syncing {
             found.push(format!("{unit} is syncing: {progress}"));
+        } else if is_detached {
+            found.push(format!("{unit} follows no primary"));
         } else if !link_up {
             found.push(format!("{unit} has no link to {}", seen.show_host(of)));
         }
-        if let Some(primary) = seen.primary()
+        if let Some(primary) = seen.primary().filter(|_| !is_detached)
             && seen.host_of(&primary) != Some(of.as_str())
         {
             found.push(format!(

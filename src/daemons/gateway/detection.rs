@@ -15,14 +15,11 @@ use crate::{
     },
 };
 use planner::{
-    detection::Detection,
+    detection::{Detection, is_only_ping},
     durable::{Follows, Server, Voter},
 };
 
 use super::{Gateway, survey::Survey, within};
-
-/// The length of a `PING` in the replication stream.
-const PING_BYTES: u64 = 14;
 
 /// When the primary was last heard.
 pub(super) struct Silence {
@@ -78,8 +75,8 @@ impl Silence {
             Follows::Nobody | Follows::Itself | Follows::Other => None,
         };
         let before = self.followed.replace(followed);
-        // A primary whose clients are all paused still pings its replicas.
-        let has_only_pinged = before.map(|(unit, offset)| (unit, offset + PING_BYTES)) == followed;
+        let has_only_pinged = (before.zip(followed))
+            .is_some_and(|(before, now)| before.0 == now.0 && is_only_ping(before.1, now.1));
         if has_paused || followed.is_none() || before != followed && !has_only_pinged {
             self.server_heard.set(now);
         } else if has_only_pinged {

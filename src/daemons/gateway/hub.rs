@@ -31,6 +31,8 @@ pub(super) struct Hub {
     pub changed: Notify,
     /// Notified when somebody waits for a barrier or a primary.
     pub wanted: Notify,
+    /// When the primary last showed that it is one.
+    pub confirmed_at: Cell<Instant>,
     primary: RefCell<Option<Primary>>,
     next_barrier: Cell<u64>,
     is_wanted: Cell<bool>,
@@ -51,6 +53,7 @@ impl Hub {
             buffer: RefCell::new(vec![0; GATEWAY_READ_BYTES].into()),
             changed: Notify::new(),
             wanted: Notify::new(),
+            confirmed_at: Cell::new(Instant::now()),
             primary: RefCell::default(),
             next_barrier: Cell::new(1),
             is_wanted: Cell::new(false),

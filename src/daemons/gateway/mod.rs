@@ -248,7 +248,8 @@ impl Gateway {
             let state = GatewayState {
                 revision: GATEWAY_REVISION,
                 port,
-                has_primary: self.hub.primary().is_some(),
+                has_primary: self.hub.primary().is_some()
+                    && self.hub.confirmed_at.get().elapsed() < self.file().server_detection,
                 holds: self.hub.holds.get(),
                 counters: *self.hub.counters.borrow(),
                 at: Some(machine::running_time().as_secs()),

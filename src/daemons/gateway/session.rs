@@ -138,6 +138,7 @@ impl Session<'_> {
                 }
             }
         }
+        self.gateway.hub.confirmed_at.set(Instant::now());
         if holds {
             let took = u64::try_from(begun.elapsed().as_micros()).unwrap_or(0);
             self.gateway.hub.count(|it| {

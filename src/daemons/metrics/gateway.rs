@@ -27,7 +27,7 @@ pub(crate) fn render(state: &GatewayState, works: bool) -> String {
     );
     page.flag(
         "valkey_gateway_has_primary",
-        "Whether it has a primary to lead clients to.",
+        "Whether it has a primary to lead clients to, which has served within the detection time.",
         up && state.has_primary,
     );
     page.flag(

@@ -12,8 +12,9 @@ use crate::{
     data::history::Promotion,
     unit::{connections::sentinel_client, context::unix_now},
 };
+use planner::detection::is_only_ping;
 use valkey::{
-    Credentials, Role,
+    Credentials, Role, ServerInfo,
     events::{InstanceEvent, InstanceKind, SentinelEvent},
 };
 use workload::{Backend as _, Workload, machine::running_time};
@@ -60,6 +61,31 @@ impl Outage {
     }
 }
 
+/// What the local replica has received from a primary that serves.
+#[derive(Default)]
+struct Received {
+    /// Its replication id and offset at the last look.
+    place: Option<(String, u64)>,
+    /// When the last data came. It is unknown if the watcher has started during the outage.
+    at: Option<Duration>,
+}
+
+impl Received {
+    fn note(&mut self, info: &ServerInfo, now: Duration) {
+        let is_linked = info.link.as_ref().is_some_and(|it| it.up);
+        let has_data = match self.place.replace((info.replid.clone(), info.offset)) {
+            Some((id, offset)) if id == info.replid => {
+                info.offset > offset && !is_only_ping(offset, info.offset)
+            }
+            // A restart of the server changes its place, too.
+            _ => is_linked,
+        };
+        if has_data || is_linked && self.at.is_none() {
+            self.at = Some(now);
+        }
+    }
+}
+
 /// Records each promotion of the local server for the failover history, for as long as this future is polled.
 pub(super) async fn measure(
     workload: &Workload,
@@ -68,18 +94,15 @@ pub(super) async fn measure(
     mut news: News,
     outage: &Outage,
 ) {
-    // The offset of the replica, and when it got there.
-    let mut received = None;
+    let mut received = Received::default();
     loop {
         let Heard::Answer(answer) = news.next().await else {
             continue;
         };
         let (info, now) = (&answer.info, running_time());
         if info.role == Role::Replica {
-            if received.is_none_or(|(offset, _)| offset != info.offset) {
-                received = Some((info.offset, now));
-            }
-        } else if let Some((_, since)) = received.take() {
+            received.note(info, now);
+        } else if let Some(since) = std::mem::take(&mut received).at {
             let failed = outage.take(address, credentials).await;
             let since = failed.unwrap_or(since).min(since);
             let promotion = Promotion {
@@ -96,6 +119,32 @@ pub(super) async fn measure(
             {
                 warn!(error = %error, "Cannot record how long the failover took");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_begins_with_the_last_data_of_a_primary() {
+        let cases = [
+            (&[("a", 100, "up"), ("a", 300, "down")][..], Some(1)),
+            (&[("a", 100, "up"), ("a", 114, "up")], Some(0)),
+            (&[("a", 100, "up"), ("b", 1, "down")], Some(0)),
+            (&[("a", 100, "down"), ("a", 100, "down")], None),
+        ];
+        for (looks, expected) in cases {
+            let mut received = Received::default();
+            for (second, (id, offset, link)) in (0..).zip(looks) {
+                let text = format!(
+                    "role:slave\nmaster_replid:{id}\nslave_repl_offset:{offset}\nmaster_link_status:{link}\n"
+                );
+                let info = ServerInfo::parse(&text).unwrap();
+                received.note(&info, Duration::from_secs(second));
+            }
+            assert_eq!(received.at, expected.map(Duration::from_secs), "{looks:?}");
         }
     }
 }
