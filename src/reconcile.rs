@@ -204,6 +204,11 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<Settled> {
             Next::Pause(pause) => {
                 // Juju passes a new address on only when the hook ends, so a later hook does the waiting.
                 let may_end = *intent == Intent::Reconcile && seen.lease != Lease::Mine;
+                let has_moved =
+                    ctx.juju.unit_bag.contains_key("address") && !peers::know_address(ctx);
+                if may_end && has_moved && seen.local.server == Process::Running {
+                    return Ok(Settled::Now(Outcome { seen, plan }, failure));
+                }
                 if may_end && seen.primary() != published {
                     match Box::pin(publish::names_previous_primary(ctx, &seen)).await {
                         Some(true) => return Ok(Settled::Now(Outcome { seen, plan }, failure)),
@@ -223,6 +228,7 @@ async fn settle(ctx: &mut Context, intent: &Intent) -> anyhow::Result<Settled> {
                         return Ok(Settled::Now(Outcome { seen, plan }, failure));
                     }
                     observe::refresh_departing(ctx).await;
+                    Box::pin(gateway::pass_on_units(ctx, &seen)).await;
                 }
             }
             Next::End => return Ok(Settled::Now(Outcome { seen, plan }, failure)),

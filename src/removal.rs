@@ -4,8 +4,12 @@ use anyhow::Context as _;
 use tracing::warn;
 
 use crate::{
-    apply, begin, daemons::offline::graceful_shutdown, install, observe, reconcile,
-    relations::peers, unit::context::Context, users,
+    apply, begin,
+    daemons::{offline::graceful_shutdown, watcher::gateway},
+    install, observe, reconcile,
+    relations::peers,
+    unit::context::Context,
+    users,
 };
 use juju::{Environment, HookTools};
 use planner::{Intent, peer_data::UnitState};
@@ -32,7 +36,19 @@ pub async fn leave(ctx: &mut Context) -> anyhow::Result<()> {
     if ctx.credentials.is_none() && (none_stays || ctx.juju.relation.is_none()) {
         stop_by_signal(ctx).await?;
     }
-    let left = reconcile::run(ctx, Intent::Leave).await.map(drop);
+    // The other units need this one's elector until it has left, so the hook does the watcher's job for that.
+    let own = ctx.workload.clone().zip(ctx.credentials.clone());
+    let guard = async {
+        match &own {
+            Some((workload, credentials)) => gateway::guard(workload, credentials, |_| {}).await,
+            None => std::future::pending().await,
+        }
+    };
+    let left = tokio::select! {
+        biased;
+        left = Box::pin(reconcile::run(ctx, Intent::Leave)) => left.map(drop),
+        never = Box::pin(guard) => match never {},
+    };
     match &left {
         Ok(()) => {
             apply::gateway::stop(ctx).await?;

@@ -109,7 +109,7 @@ pub(super) async fn verify_lease(ctx: &Context, seen: &Observation) -> anyhow::R
 
 /// Renews the membership lease for as long as this future is polled, if this unit holds the lease.
 ///
-/// Only returns if another unit has acquired the lease. If the primary does not answer for a while, it is asked again.
+/// Only returns if the lease is lost. If the primary does not answer for a while, it is asked again.
 pub(super) fn renew_lease(
     ctx: &Context,
     seen: &Observation,
@@ -123,7 +123,12 @@ pub(super) fn renew_lease(
             return std::future::pending().await;
         };
         loop {
+            let before = tokio::time::Instant::now();
             tokio::time::sleep(LEASE_RENEWAL).await;
+            // The machine was frozen. Its server may be a replaced primary by now, which would grant the lease again.
+            if before.elapsed() >= LEASE_TTL {
+                return anyhow::anyhow!("this unit has lost the lease");
+            }
             // A switchover may change the primary in the meantime. Only the current primary accepts the write.
             for host in &hosts {
                 let Ok(client) = server_client(host, &credentials).await else {

@@ -1,5 +1,7 @@
 //! Keeps the gateway running as the options ask, and takes this unit into durable writes and out of them.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context as _;
 use tokio::time::{Instant, sleep};
 
@@ -17,10 +19,11 @@ use crate::{
 use juju::hook_tools::PortRange;
 use planner::{
     Intent, Observation,
-    durable::{self, Log, Orders, Promise, Voters},
+    durable::{self, Log, Orders, Promise, Voter, Voters},
     observation::{Storage, Unit},
     peer_data::{UnitData, UnitState},
 };
+use tracing::warn;
 use valkey::configuration::has_role_rights;
 use workload::{Backend as _, Workload};
 
@@ -28,6 +31,23 @@ use workload::{Backend as _, Workload};
 pub(super) async fn prepare(ctx: &Context, intent: &Intent) -> Option<Note> {
     let error = configure(ctx, intent, None).await.err()?;
     Some(Note::problem(format!("cannot run the gateway: {error:#}")).until_solved())
+}
+
+/// Tells the gateway of a unit that leaves which units have come, gone or moved since its hook began. No later hook does.
+pub(super) async fn pass_on_units(ctx: &mut Context, seen: &Observation) {
+    let Some(workload) = ctx.workload.as_ref().filter(|_| is_wanted(ctx)) else {
+        return;
+    };
+    let file = read::<GatewayFile>(&workload.layout().gateway_file()).await;
+    for (unit, known) in &mut ctx.juju.peers {
+        if let Some(host) = seen.host_of(unit) {
+            known.data.address = Some(host.to_owned());
+        }
+    }
+    let has_news = file.is_none_or(|it| it.hosts != hosts(ctx));
+    if has_news && let Err(error) = configure(ctx, &Intent::Leave, None).await {
+        warn!(error = format!("{error:#}"), "Cannot configure the gateway");
+    }
 }
 
 /// Runs after the users are up to date.
@@ -91,6 +111,14 @@ fn is_wanted(ctx: &Context) -> bool {
     is_asked && ctx.juju.mine.state != UnitState::Left && ctx.juju.storage != Storage::Missing
 }
 
+/// Returns the hosts of all units that have an address.
+fn hosts(ctx: &Context) -> BTreeMap<Voter, String> {
+    let peers = ctx.juju.peers.iter();
+    let peers = peers.filter_map(|(name, it)| Some((name.number(), it.data.address.clone()?)));
+    let me = (ctx.juju.me.number(), ctx.juju.address.clone());
+    peers.chain([me]).collect()
+}
+
 /// Starts, configures or stops the gateway. Without `is_ready`, the elector keeps what an earlier hook has told it.
 async fn configure(ctx: &Context, intent: &Intent, is_ready: Option<bool>) -> anyhow::Result<()> {
     if !is_wanted(ctx) {
@@ -106,9 +134,6 @@ async fn configure(ctx: &Context, intent: &Intent, is_ready: Option<bool>) -> an
     };
     let mut units = juju.peers.clone();
     units.insert(juju.me.clone(), mine);
-    let hosts = units
-        .iter()
-        .filter_map(|(name, it)| Some((name.number(), it.data.address.clone()?)));
     let unknown = Voters::default();
     let mut orders = Orders::of(
         &juju.me,
@@ -134,9 +159,7 @@ async fn configure(ctx: &Context, intent: &Intent, is_ready: Option<bool>) -> an
         port: ctx.options.gateway_port,
         tls_only: ctx.closes_plain_ports(),
         connections_max: ctx.options.max_clients,
-        hosts: hosts
-            .chain([(juju.me.number(), juju.address.clone())])
-            .collect(),
+        hosts: hosts(ctx),
         machine_detection: ctx.options.machine_detection,
         server_detection: ctx.options.detection,
         orders,

@@ -109,6 +109,9 @@ impl Pacing {
     pub fn next(&mut self, plan: &Plan, applied: Applied, elapsed: Duration) -> Next {
         self.observations += 1;
         if Self::waits(plan, applied) {
+            if !self.leaving && plan.reason().is_some_and(Reason::needs_another_hook) {
+                return Next::End;
+            }
             let soon = self.leaving || plan.reason().is_none_or(Reason::comes_soon);
             let limit = if soon {
                 self.limit
@@ -209,6 +212,15 @@ mod tests {
                 Plan::Poll(Reason::NoPrimary),
                 Applied::All,
                 RECONCILE_LIMIT_OTHERS,
+                Next::End,
+            ),
+            (
+                "a voter is missing",
+                Plan::Poll(Reason::NoElection(vec![
+                    planner::fixture::seen("me=0 0:P").me,
+                ])),
+                Applied::All,
+                ms(0),
                 Next::End,
             ),
             ("settled", Plan::Done, Applied::All, ms(0), Next::End),

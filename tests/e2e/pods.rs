@@ -290,3 +290,21 @@ fn durable_writes_go_on_through_an_eviction_a_crash_and_a_refresh() {
     pods.await_new(&before);
     writers.expect_nothing_lost(&pods, &gateway::durable(&pods, 3).primary);
 }
+
+#[test]
+fn a_gateway_that_hangs_in_a_pod_is_restarted() {
+    let (mut pods, _) = Pods::deployed(1);
+    pods.stop_writers();
+    pods.configure(&gateway::DURABLE);
+    let unit = gateway::durable(&pods, 1).primary;
+    // The pod has process ids of its own.
+    let parent = || {
+        let file = hooks::exec(&pods, &unit.name, "cat ../valkey/gateway.pid");
+        serde_json::from_str::<serde_json::Value>(&file).unwrap()["pid"].to_string()
+    };
+    let hung = parent();
+    let stop = format!("kill -STOP {hung} $(cat /proc/{hung}/task/{hung}/children)");
+    hooks::exec(&pods, &unit.name, &stop);
+    gateway::through(&pods, &unit, &["SET", "k", "v"]);
+    assert_ne!(parent(), hung);
+}

@@ -9,7 +9,12 @@ use planner::numbers::majority;
 use testkit::models::Millis;
 
 use crate::{
-    durable::members, juju::Life, oracles::INTERVAL, script::Fault, trace::seconds, world::World,
+    durable::members,
+    juju::{Attachment, Life},
+    oracles::INTERVAL,
+    script::Fault,
+    trace::seconds,
+    world::World,
 };
 
 /// The detection time for a silent server, and the 5 s that the guarantees allow after it.
@@ -24,6 +29,12 @@ pub const HUNG: Millis = 10_000;
 /// For how long a member has to take part in a working application until it certainly is a voter, or until a unit that
 /// is gone certainly is none.
 const PROVEN: Millis = 15_000;
+
+/// The same time, if nothing delays it.
+const ADMITTED: Millis = 2_000;
+
+/// How long two units need Juju until one has the new address of the other.
+const ADDRESS_TOLD: Millis = 3_000;
 
 /// How long a new primary may acknowledge writes before its append-only file is on.
 const LOG_BEGUN: Millis = 1_000;
@@ -45,6 +56,8 @@ pub struct Owed {
     replied: Option<(String, Millis)>,
     /// Until when somebody has paused the writes of each unit.
     paused: BTreeMap<u8, Millis>,
+    /// For how much longer the first unit needs Juju to learn the address of the second.
+    unaware: BTreeMap<(u8, u8), Millis>,
     /// Whether somebody has set the write fence. Only a hook takes that back.
     fenced: bool,
     takeovers: usize,
@@ -60,6 +73,10 @@ pub fn fault_begins(world: &mut World, fault: &Fault) {
             *until = (world.now + duration).max(*until);
         }
         Fault::SetMinReplicas { .. } => owed.fenced = true,
+        Fault::MoveAddress { unit, .. } => {
+            let others = world.machines.keys().filter(|it| **it != unit);
+            (owed.unaware).extend(others.map(|it| ((*it, unit), ADDRESS_TOLD)));
+        }
         _ => {}
     }
     disturb(world);
@@ -73,6 +90,13 @@ pub const fn disturb(world: &mut World) {
 /// Records that the charm begins to move or stop a primary.
 pub const fn handover_begins(world: &mut World) {
     world.oracles.availability.handed_over_at = world.now;
+}
+
+/// Returns the units that have not been members in a working application for long enough to be voters.
+pub fn newcomers(world: &World) -> impl Iterator<Item = u8> {
+    let proven = &world.oracles.availability.proven;
+    let units = world.machines.keys().copied();
+    units.filter(|unit| proven.get(unit).is_none_or(|time| *time < ADMITTED))
 }
 
 /// Records that the application is stable. The quiet time that follows is skipped, and counts as service.
@@ -110,9 +134,18 @@ fn is_in_force(world: &World) -> bool {
     world.juju.durable == Some(true) && times.any(|time| *time >= PROVEN)
 }
 
+/// Returns whether three units that stay have been members for so long that they are voters.
+pub fn has_three_voters(world: &World) -> bool {
+    let stays = |unit| (world.juju.units.get(unit)).is_some_and(|it| it.life == Life::Alive);
+    let times = world.oracles.availability.proven.iter();
+    let voters = times.filter(|(unit, time)| **time >= PROVEN && stays(*unit));
+    voters.count() >= 3
+}
+
 /// A voter whose server answers.
 #[derive(Clone, Copy)]
 struct Voter<'a> {
+    unit: u8,
     host: &'a str,
     has_crashed: bool,
     can_write: bool,
@@ -120,7 +153,9 @@ struct Voter<'a> {
 
 fn voter(world: &World, unit: u8) -> Option<Voter<'_>> {
     let (machine, owed) = (world.machines.get(&unit)?, &world.oracles.availability);
-    let works = world.juju.units[&unit].life == Life::Alive
+    let agent = &world.juju.units[&unit];
+    let works = agent.life == Life::Alive
+        && agent.storage == Attachment::Attached
         && machine.on
         && machine.shutdown.is_none()
         && !machine.gate.is_closed()
@@ -133,10 +168,42 @@ fn voter(world: &World, unit: u8) -> Option<Voter<'_>> {
             .is_none_or(|until| world.now >= *until)
         && world.cluster.answers(&machine.host);
     works.then(|| Voter {
+        unit,
         host: &machine.host,
         has_crashed: world.oracles.durable.forgetful.contains_key(&unit),
         can_write: !machine.full && !machine.read_only,
     })
+}
+
+/// Returns whether two voters reach each other, and Juju has had the time to tell them where.
+fn is_linked(world: &World, one: &Voter<'_>, other: &Voter<'_>) -> bool {
+    let unaware = &world.oracles.availability.unaware;
+    world.cluster.reaches(one.host, other.host)
+        && !unaware.contains_key(&(one.unit, other.unit))
+        && !unaware.contains_key(&(other.unit, one.unit))
+}
+
+/// Returns whether `unit` cannot hear the elector of `moved`, because Juju has not passed a new address on.
+pub fn lacks_address(world: &World, unit: u8, moved: u8) -> bool {
+    let unaware = &world.oracles.availability.unaware;
+    world.juju.durable == Some(true) && unaware.contains_key(&(unit, moved))
+}
+
+/// Counts the time in which Juju can pass new addresses on.
+fn count_news(world: &mut World) {
+    let mut unaware = std::mem::take(&mut world.oracles.availability.unaware);
+    let has_juju = |unit: &u8| {
+        let (agent, machine) = (world.juju.units.get(unit), world.machines.get(unit));
+        agent.is_some_and(|it| it.away_until <= world.now)
+            && machine.is_some_and(|it| it.on && it.shutdown.is_none() && !it.gate.is_closed())
+    };
+    unaware.retain(|(told, moved), left| {
+        if has_juju(told) && has_juju(moved) {
+            *left = left.saturating_sub(INTERVAL);
+        }
+        *left > 0
+    });
+    world.oracles.availability.unaware = unaware;
 }
 
 /// Returns whether `count` of the `voters` all reach each other.
@@ -145,7 +212,7 @@ fn are_connected(world: &World, voters: &[Voter<'_>], count: usize) -> bool {
         return count == 0;
     };
     let mut reached = rest.to_vec();
-    reached.retain(|it| world.cluster.reaches(first.host, it.host));
+    reached.retain(|it| is_linked(world, first, it));
     are_connected(world, &reached, count - 1) || are_connected(world, rest, count)
 }
 
@@ -184,7 +251,8 @@ fn due(world: &World, members: &BTreeSet<u8>) -> [bool; 3] {
         |are: fn(&Voter) -> bool| -> Vec<Voter> { working.iter().copied().filter(are).collect() };
 
     let can_prove = are_connected(world, &those(|it| !it.has_crashed && it.can_write), needed);
-    let are_all_back = world.oracles.durable.diskless.is_empty()
+    let are_all_back = count > 0
+        && world.oracles.durable.diskless.is_empty()
         && are_connected(world, &those(|it| it.can_write), count);
     let lags = working.iter().any(|it| world.cluster.lags(it.host));
     let last = owed.replied.as_ref().map(|(host, _)| host.as_str());
@@ -194,7 +262,7 @@ fn due(world: &World, members: &BTreeSet<u8>) -> [bool; 3] {
     // With fewer than three units there is no guarantee, so the primary needs nobody.
     let is_unharmed = last.is_some_and(|primary| {
         let mut others = those(|it| !it.has_crashed);
-        others.retain(|it| world.cluster.reaches(primary.host, it.host));
+        others.retain(|it| is_linked(world, primary, it));
         count < 3 || are_connected(world, &others, needed)
     });
     let is_replaceable = can_prove || are_all_back;
@@ -223,6 +291,7 @@ pub fn watch(world: &mut World) {
     }
     let (now, members) = (world.now, members(world));
     count_service(world, &members);
+    count_news(world);
     check_elections(world);
     let is_due = due(world, &members);
     if has_primary(world, &members) {

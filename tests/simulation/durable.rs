@@ -35,9 +35,7 @@ pub struct Told {
     pub diskless: BTreeSet<u8>,
     /// The last time at which a gateway released a write.
     pub released_at: Millis,
-    /// When a detached server was promoted.
-    pub elections: Vec<Millis>,
-    /// When a departing unit stopped being a voter, by the number of its machine. Electors promote only voters.
+    /// When a unit began to leave, by the number of its machine. It stops being a voter, and only those are promoted.
     pub retired: BTreeMap<usize, Millis>,
 }
 
@@ -96,10 +94,13 @@ fn record(world: &World, unit: u8) -> Option<Record> {
     (record.era == world.juju.app.era()).then_some(record)
 }
 
-/// Returns whether the option is on and the leader's status would say that the promise holds.
+/// Returns whether the promise holds: it is due, or the leader's status makes it earlier.
 fn holds(world: &World) -> bool {
-    let says = world.juju.leader.and_then(|unit| record(world, unit));
-    world.juju.durable == Some(true) && says.is_some_and(|it| it.voters.since.is_some())
+    let is_claimed = || {
+        let says = world.juju.leader.and_then(|unit| record(world, unit));
+        says.is_some_and(|it| it.voters.since.is_some())
+    };
+    world.juju.durable == Some(true) && (availability::has_three_voters(world) || is_claimed())
 }
 
 /// Records which units lose their memory with a fault.
@@ -128,6 +129,13 @@ pub fn fault_begins(world: &mut World, fault: &Fault) {
     told.diskless.extend(hit.clone().filter(|_| takes_disk));
     told.forgetful.extend(hit.map(|unit| (unit, world.now)));
     check_condition(world);
+}
+
+/// Records that the server of `unit` has ended abruptly. A replica does that by itself when its disk is full.
+pub fn server_failed(world: &mut World, unit: u8) {
+    if world.machines.get(&unit).is_some_and(|it| it.full) {
+        fault_begins(world, &Fault::KillServer { unit });
+    }
 }
 
 pub fn members(world: &World) -> BTreeSet<u8> {
@@ -176,17 +184,12 @@ pub fn watch(world: &mut World) {
 }
 
 fn note_retired(world: &mut World, members: &BTreeSet<u8>) {
-    let alive = world.juju.alive();
-    for unit in members.iter().filter(|it| !alive.contains(it)) {
-        let records = members.iter().filter_map(|it| record(world, *it));
-        let newest = records.map(|it| it.voters).max_by_key(|it| it.version);
-        if newest.is_some_and(|it| it.settled && !it.has(u64::from(*unit)))
-            && let Some(host) = world.host(*unit)
-        {
-            let machine = world.cluster.machine_number(host);
-            let retired = &mut world.oracles.durable.retired;
-            retired.entry(machine).or_insert(world.now);
-        }
+    let is_leaving = |unit: &&u8| world.juju.units[*unit].life != Life::Alive;
+    let hosts = (members.iter().filter(is_leaving)).filter_map(|unit| world.host(*unit));
+    let leaving: Vec<_> = hosts.map(|it| world.cluster.machine_number(it)).collect();
+    for machine in leaving {
+        let retired = &mut world.oracles.durable.retired;
+        retired.entry(machine).or_insert(world.now);
     }
 }
 

@@ -473,6 +473,8 @@ fn restart(ctx: &Ctx, unit: u8, duration: Millis) {
                     && (world.cluster.snapshot_has_id(&host) || was_primary);
                 if services::runs(world, unit, Service::Server) || !is_whole {
                     crate::durable::fault_begins(world, &fault);
+                } else {
+                    losses::shut_down(world, &host);
                 }
             });
             reboot(&own, unit, duration, Disk::Kept, false);

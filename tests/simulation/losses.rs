@@ -43,6 +43,10 @@ pub struct Excuses {
     slow_disks: Vec<(usize, Millis, Millis)>,
     /// Machines that cannot be elected, because of their gateway, their storage or a pause: number, start and end.
     unelectable: Vec<(usize, Millis, Millis)>,
+    /// When a detached server was promoted.
+    elections: Vec<Millis>,
+    /// When a machine was shut down in an orderly way, and its server kept everything.
+    orderly: Vec<(usize, Millis)>,
     /// The value to which a user last set the write fence of a unit.
     manual_fences: BTreeMap<u8, u64>,
     /// Writes that were acknowledged with fewer than three members, or with a user's write fence.
@@ -69,7 +73,13 @@ pub fn fault_begins(world: &mut World, fault: &Fault) {
         | Fault::PauseWrites { unit, duration } => machine(&unit).zip(Some(duration)),
         _ => None,
     };
+    let stopped = units_hit(world, fault).into_iter();
+    let stopped = stopped.filter(|unit| world.machines.get(unit).is_some_and(|it| !it.on));
+    let mut stopped: Vec<usize> = stopped.filter_map(|unit| machine(&unit)).collect();
+    stopped.retain(|machine| has_stopped_in_order(world, *machine));
     let excuses = &mut world.oracles.excuses;
+    // A server that has stopped cannot crash.
+    (excuses.orderly).extend(stopped.into_iter().map(|machine| (machine, now)));
     (excuses.unelectable)
         .extend(unelectable.map(|(machine, lasts)| (machine, now, now + lasts + NOTICED)));
     match *fault {
@@ -91,6 +101,13 @@ pub fn fault_begins(world: &mut World, fault: &Fault) {
             hit: hit.into_iter().map(around).collect(),
         });
     }
+}
+
+/// Returns whether the last fault that ended the server of a machine was an orderly shutdown.
+fn has_stopped_in_order(world: &World, machine: usize) -> bool {
+    let hits = |harm: &&Harmful| harm.ends_server() && harm.hit.iter().any(|it| it.0 == machine);
+    let last = world.oracles.harmful.iter().rfind(hits);
+    last.is_some_and(|it| world.oracles.excuses.orderly.contains(&(machine, it.begin)))
 }
 
 /// Returns the units whose server, disk or network a fault hits.
@@ -117,6 +134,24 @@ fn units_hit(world: &World, fault: &Fault) -> Vec<u8> {
         Fault::RebootAll { .. } => world.juju.alive(),
         _ => Vec::new(),
     }
+}
+
+/// Records that a detached server is promoted. A unit that joins cannot be elected yet.
+pub fn elected(world: &mut World) {
+    let (now, cluster) = (world.now, &world.cluster);
+    let hosts = availability::newcomers(world).filter_map(|unit| world.host(unit));
+    let joining: Vec<_> = hosts
+        .map(|it| (cluster.machine_number(it), now, now))
+        .collect();
+    let excuses = &mut world.oracles.excuses;
+    excuses.elections.push(now);
+    (excuses.unelectable).extend(joining.into_iter().filter(|_| world.juju.durable.is_some()));
+}
+
+/// Records that the machine at `host` loses power after its server has ended with all of its data.
+pub fn shut_down(world: &mut World, host: &str) {
+    let machine = world.cluster.machine_number(host);
+    world.oracles.excuses.orderly.push((machine, world.now));
 }
 
 /// Records that a Sentinel has accepted a user's `SENTINEL FAILOVER`.
@@ -348,19 +383,24 @@ impl Loss<'_> {
     /// A promotable replica has to be the best of those that answer. Any other server takes over after an outage, and
     /// has to be the best of all copies whose machine has not stayed away.
     fn check_choice(&self) -> Result<(), String> {
-        // Electors ignore priorities. A replica that has kept running takes over as one that is promotable.
-        let by = &self.takeover.by;
-        let is_elected = self
-            .world
-            .oracles
-            .durable
-            .elections
-            .contains(&self.takeover.at)
-            && !self.faults_of(by.machine).any(Harmful::ends_server);
+        // Electors ignore priorities. A replica that has not crashed takes over as one that is promotable.
+        let (by, excuses) = (&self.takeover.by, &self.world.oracles.excuses);
+        let is_election = excuses.elections.contains(&self.takeover.at);
+        let is_orderly = |machine, harm: &Harmful| excuses.orderly.contains(&(machine, harm.begin));
+        let mut ends = self.faults_of(by.machine).filter(|it| it.ends_server());
+        let is_elected = is_election && ends.all(|it| is_orderly(by.machine, it));
+        // A server that was stopped first may have less than the files of one that crashed afterwards.
+        let may_be_behind = |it: &Holding| {
+            let mut faults = self.faults_of(it.machine);
+            is_election
+                && self.crashed_soon(by.machine)
+                && faults.any(|harm| is_orderly(it.machine, harm))
+        };
         let after_outage = !by.promotable && !is_elected && !self.crashed_soon(by.machine);
         let is_known = |it: &Holding| !self.crashed_soon(it.machine) && !self.stayed_away(it);
         let is_better = |other: &&Holding| {
             self.offered(other)
+                && !may_be_behind(other)
                 && (other.promotable && self.was_available(other)
                     || after_outage && is_known(other))
         };

@@ -17,6 +17,7 @@ use valkey_operator::limits::{LEASE_TTL, LEAVE_LIMIT, RECONCILE_LIMIT};
 use workload::Service;
 
 use crate::{
+    availability,
     juju::{Attachment, Hook, Life},
     losses::Excuses,
     script::Fault,
@@ -192,7 +193,9 @@ fn heir_of(world: &World, unit: u8) -> Option<u8> {
             let missing = cluster.missing_on(theirs);
             !missing.iter().any(|it| cluster.contains(host, it.write))
         };
-        let is_known = !cluster.is_primary(host) || world.oracles.addressed[&unit].contains(other);
+        let is_known = (!cluster.is_primary(host)
+            || world.oracles.addressed[&unit].contains(other))
+            && !availability::lacks_address(world, *other, unit);
         around.iter().any(|it| {
             it.machine == machine
                 && it.answers
@@ -342,7 +345,7 @@ pub fn before(world: &mut World, unit: u8, to: &Endpoint, command: &[&[u8]]) {
         reset(world, unit, to.host());
     }
     if matches!(command, [b"REPLICAOF", b"NO", b"ONE"]) && world.cluster.is_detached(to.host()) {
-        world.oracles.durable.elections.push(world.now);
+        crate::losses::elected(world);
     }
     if let [b"CLIENT", b"PAUSE", ..] | [b"SHUTDOWN", _] = command {
         crate::availability::handover_begins(world);

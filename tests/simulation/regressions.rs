@@ -934,3 +934,165 @@ fn a_replica_that_attaches_late_reaches_the_clients() {
          52029 agent-away 1 53918",
     );
 }
+
+/// The primary's unit had not heard of the new address. It started its server while the Sentinels promoted the other one.
+#[test]
+fn a_primary_does_not_start_beside_a_replica_at_an_address_that_it_does_not_know() {
+    holds(
+        "seed=108 units=2 juju=3.6 mib=0
+         0 durable-writes true
+         5714 relate 2
+         5771 move-address 1 1864
+         20487 move-leader 1
+         23163 durable-writes false
+         31898 kill-unit 0
+         31929 durable-writes true
+         34452 relate 2
+         42630 force-remove-relation 2
+         46170 restart 0 1821
+         46170 restart 1 1821
+         46170 agent-away 0 7286
+         46170 agent-away 1 7286",
+    );
+}
+
+/// The hook that removes a unit has ended its watcher, so it has to restart a hung gateway itself.
+#[test]
+fn a_gateway_that_hangs_while_its_unit_leaves_is_restarted() {
+    holds(
+        "seed=539 units=2 juju=silent mib=0
+         0 durable-writes true
+         34186 remove-unit 0
+         34408 add-unit
+         34434 hang-gateway 0
+         35876 change-passwords 5
+         36987 change-passwords 14",
+    );
+}
+
+/// Hooks that polled for an election held up those that bring the new address of a voter.
+#[test]
+fn no_hook_waits_for_a_voter_whose_address_the_next_hook_brings() {
+    holds(
+        "seed=593 units=3 juju=4.0 mib=0
+         0 durable-writes true
+         48624 move-address 1 3559
+         48689 kill-server 2
+         48986 restart 0 4386
+         48986 restart 1 4386
+         48986 restart 2 4386
+         48986 agent-away 0 17546
+         48986 agent-away 1 17546
+         48986 agent-away 2 17546",
+    );
+}
+
+/// The hook of the leaving unit found the new address, but its elector kept the old one and never voted.
+#[test]
+fn the_elector_of_a_leaving_unit_learns_where_a_voter_has_moved() {
+    holds(
+        "seed=942 units=2 juju=silent mib=0
+         0 sync-always
+         0 durable-writes true
+         52592 change-passwords 63
+         54251 change-passwords 63
+         56168 remove-unit 1
+         56416 remove-unit 1
+         56433 move-address 0 43731
+         57569 relate 2
+         59325 reboot 1 6029
+         66676 remove-relation 2
+         66762 kill-server 0",
+    );
+}
+
+/// The hook of the leaving primary still had the databag from before the other unit joined, and did not count its vote.
+#[test]
+fn a_primary_that_leaves_counts_the_vote_of_a_unit_that_has_joined_meanwhile() {
+    holds(
+        "seed=1240 units=2 juju=3.6 mib=500
+         0 durable-writes true
+         5556 relate 2
+         6965 remove-unit 0
+         6989 agent-away 1 13660
+         19853 reboot-all 1757 4694
+         19853 silent-starts 2 7 7356
+         19945 move-leader 1
+         20377 freeze-server 0 16471
+         23438 add-unit",
+    );
+}
+
+/// The other unit cannot start. No reply had waited for it.
+#[test]
+fn the_primary_of_two_units_comes_back_alone_after_an_orderly_restart() {
+    holds(
+        "seed=1300 units=3 juju=4.0 mib=0
+         0 durable-writes true
+         53653 remove-unit 1
+         63816 kill-server 0
+         67035 change-passwords 8
+         128294 change-passwords 55
+         129097 freeze-server 1 4628
+         129097 slow-starts 1 1 1071
+         129140 restart 0 14907
+         129140 restart 1 14907
+         129140 restart 2 14907
+         129140 agent-away 0 59630
+         129140 agent-away 1 59630
+         129140 agent-away 2 59630
+         129757 slow-disk 0 54021
+         129757 slow-disk 1 54021
+         129757 slow-disk 2 54021
+         131171 read-only-disk 0 55862",
+    );
+}
+
+/// The primary heard only one replica, so it saw no majority that could take over.
+#[test]
+fn a_primary_with_a_full_disk_steps_down_although_a_replica_is_cut_off_from_it() {
+    holds(
+        "seed=1608 units=3 juju=4.0 mib=0
+         0 durable-writes true
+         25371 freeze-machine 2 2320
+         78069 cut-one-way 1 0 35509
+         78160 full-disk 0 47015",
+    );
+}
+
+/// The elector of the leaving primary waited for a voter that was gone, and could not admit its successor.
+#[test]
+fn the_elector_of_a_leaving_unit_learns_that_a_voter_is_gone() {
+    holds(
+        "seed=2011 units=3 juju=4.0 mib=500
+         0 durable-writes true
+         74038 change-passwords 5
+         76519 remove-unit 1
+         80314 remove-unit 0
+         80410 reboot-all 56534 6566
+         80561 add-unit
+         81886 slow-disk 0 12039
+         81886 slow-disk 1 12039
+         81886 slow-disk 2 12039
+         81926 relate 0
+         110098 remove-unit 2
+         114691 restart 2 11994
+         114819 move-leader 0",
+    );
+}
+
+/// The hook woke up beside a replaced primary, and took the expired lease there again.
+#[test]
+fn a_hook_that_was_frozen_for_longer_than_its_lease_does_not_renew_it() {
+    holds(
+        "seed=2117 units=3 juju=3.6 mib=0
+         0 durable-writes true
+         31762 relate 0
+         31766 freeze-machine 2 50985
+         51612 remove-unit 2
+         69423 add-unit
+         69423 slow-starts 5 7 12453
+         77483 force-remove-relation 0
+         77513 freeze-machine 0 58188",
+    );
+}

@@ -48,6 +48,8 @@ fn play_seeds(from: u64, count: u64, script_of: fn(u64) -> Script) -> Vec<(u64, 
                             virtual_ms.fetch_add(outcome.ended_at, Ordering::Relaxed);
                             if let Some(violation) = outcome.violations.first() {
                                 let what = format!("{}: {}", violation.oracle, violation.what);
+                                // A long run shows each failure at once.
+                                println!("seed {seed}: {what}");
                                 failed.lock().unwrap().push((seed, what));
                             }
                         }
@@ -97,14 +99,12 @@ fn keep_every_promise(script_of: fn(u64) -> Script, count: u64) {
     }
     let from = number("SIMULATE_FROM").unwrap_or(1);
     let failed = play_seeds(from, count, script_of);
-    for (seed, what) in &failed {
-        println!("seed {seed}: {what}");
-    }
     if let Some((seed, _)) = failed.first().filter(|_| number("SIMULATE_KEEP").is_none()) {
         let (script, what) = shrink::shrink(&script_of(*seed), Deciders::real());
         println!("the first of them, reduced ({what}):\n{script}");
     }
-    assert!(failed.is_empty(), "{} seeds failed", failed.len());
+    let seeds: Vec<u64> = failed.iter().map(|it| it.0).collect();
+    assert!(seeds.is_empty(), "these seeds failed: {seeds:?}");
 }
 
 /// Runs one script and prints everything that happens. If a guarantee is violated, it reduces the script first.

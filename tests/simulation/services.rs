@@ -101,7 +101,11 @@ async fn keep(ctx: Ctx, unit: u8, service: Service) {
                         ended(&ctx, unit, service).await;
                         ctx.with(|world| {
                             let host = world.host(unit).map(str::to_owned);
-                            host.is_some_and(|host| world.cluster.ended_well(&host))
+                            let well = host.is_some_and(|host| world.cluster.ended_well(&host));
+                            if !well {
+                                crate::durable::server_failed(world, unit);
+                            }
+                            well
                         })
                     }
             }

@@ -203,8 +203,29 @@ impl World {
     /// Records a violated guarantee.
     pub fn report(&mut self, oracle: &'static str, what: impl Into<String>) {
         let what = what.into();
-        self.note(999, || format!("VIOLATION {oracle}: {what}"));
+        if self.oracles.violations.is_empty() {
+            self.note(999, || format!("VIOLATION {oracle}: {what}"));
+            self.note_electors();
+        }
         self.oracles.report(self.now, oracle, what);
+    }
+
+    /// Logs what the electors have recorded, and what the last hooks have left open.
+    fn note_electors(&mut self) {
+        let layout = crate::machine::layout();
+        let mut lines = Vec::new();
+        for (unit, machine) in &self.machines {
+            for path in [layout.term_record(), layout.wake()] {
+                let text = machine
+                    .files
+                    .get(&path)
+                    .map(|it| String::from_utf8_lossy(it));
+                lines.extend(text.map(|it| format!("valkey/{unit} has {}: {it}", path.display())));
+            }
+        }
+        for line in lines {
+            self.note(998, || line);
+        }
     }
 
     /// Returns the host of a unit's machine.

@@ -196,6 +196,16 @@ impl Reason {
                 | Self::LeaseHeld(_)
         )
     }
+
+    /// Returns whether a hook that waits would only be in the way. The missing voter may be back at an address that
+    /// the next hook brings, and the watcher tells of an election.
+    #[must_use]
+    pub const fn needs_another_hook(&self) -> bool {
+        match self {
+            Self::NoElection(silent) => !silent.is_empty(),
+            other => matches!(other, Self::VoterMissing(_) | Self::CannotVote(..)),
+        }
+    }
 }
 
 impl Reason {

@@ -20,7 +20,7 @@ use super::{
     limits::{COMING_UP_MS, FAILOVER_TIMEOUT, OUTAGE_PATIENCE_MS},
     names::UnitName,
     numbers::{blocking, majority, min_replicas_to_write},
-    observation::{Intent, Monitor, Observation, Process, Role, Server},
+    observation::{Intent, Known, Monitor, Observation, Process, Role, Server},
     peer_data::{Bootstrap, BootstrapReason, Identity, UnitState},
     reason::Reason,
 };
@@ -587,6 +587,9 @@ fn best_copy(seen: &Observation, voters: usize) -> Succession {
         && seen.recorded().is_none_or(|last| last.outdated.is_none())
         && seen.local.identity.is_some()
         && owner.is_none();
+    if let Some(moved) = replica_at_unknown_address(seen) {
+        return Succession::Await(Reason::CopyAwaited(moved));
+    }
     if let Some(to) = promotable_replica(seen) {
         // Writes that this server accepts before the others follow the promoted replica would be lost.
         if about_to_be_replaced(seen, voters) {
@@ -635,6 +638,20 @@ pub(crate) fn promotable_replica(seen: &Observation) -> Option<UnitName> {
     seen.best_replica().filter(|to| {
         seen.server(to).is_some_and(|server| server.priority > 0) || failover_overdue(seen)
     })
+}
+
+/// Returns a member that does not answer at its known address, if the local Sentinel reaches a replica at another one.
+///
+/// Juju shows a new address only in the hook that reports it. Until then, the Sentinels can promote that replica while
+/// this unit sees neither it nor their votes. If they have not done so for a long time, they cannot.
+fn replica_at_unknown_address(seen: &Observation) -> Option<UnitName> {
+    let monitor = seen.monitor(&seen.me)?;
+    let is_unknown = |it: &&Known| !it.down && seen.unit_at(&it.host).is_none();
+    let mut sentinels = monitor.others.iter().filter(is_unknown);
+    let may_promote = monitor.down_for_ms < OUTAGE_PATIENCE_MS
+        && sentinels.any(|it| monitor.knows_replica(&it.host));
+    let mut others = seen.other_members().into_iter();
+    others.find(|unit| may_promote && !seen.is_reachable(unit))
 }
 
 /// Returns whether Sentinel is replacing this unit's server, or begins to at any moment.

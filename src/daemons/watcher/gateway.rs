@@ -1,11 +1,12 @@
 //! Restarts a gateway that hangs or has ended. With durable writes, its unit cannot vote without it.
 
+use std::convert::Infallible;
+
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::warn;
 
 use crate::{
     apply::start_charm_service,
-    daemons::wake::Waker,
     data::{
         gateway_files::{GatewayFile, GatewayState, read},
         terms,
@@ -19,8 +20,12 @@ use planner::durable::Elector;
 use valkey::Credentials;
 use workload::{Backend as _, Service, Signal, Workload};
 
-/// Watches the gateway for as long as this future is polled.
-pub(super) async fn guard(workload: &Workload, credentials: &Credentials, waker: &Waker) {
+/// Watches the gateway for as long as this future is polled, and calls `wake` when a status may have to change.
+pub(crate) async fn guard(
+    workload: &Workload,
+    credentials: &Credentials,
+    wake: impl Fn(&'static str),
+) -> Infallible {
     let mut clock = interval(WATCH_PERIOD);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut before, mut unchanged) = (None, 0_u32);
@@ -36,7 +41,7 @@ pub(super) async fn guard(workload: &Workload, credentials: &Credentials, waker:
             0
         };
         if was_shown.is_some_and(|it| it != shown) {
-            waker.wake("the state of the electors has changed");
+            wake("the state of the electors has changed");
         }
         // A gateway of revision 1 does not renew its state.
         if unchanged < 2 || at == Some(None) {
@@ -49,7 +54,7 @@ pub(super) async fn guard(workload: &Workload, credentials: &Credentials, waker:
         let is_overdue = WATCH_PERIOD.saturating_mul(unchanged) >= GATEWAY_STATE_LASTS;
         match revive(workload, credentials, &file, is_overdue).await {
             Ok(false) => continue,
-            Ok(true) => waker.wake("the gateway was restarted"),
+            Ok(true) => wake("the gateway was restarted"),
             Err(error) => warn!(error = format!("{error:#}"), "Cannot restart the gateway"),
         }
         unchanged = 0;

@@ -32,7 +32,7 @@ mod fast_failover;
 mod fence;
 mod flow_control;
 mod frozen;
-mod gateway;
+pub(crate) mod gateway;
 mod health;
 mod heartbeat;
 mod http;
@@ -132,7 +132,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(server.ask_forever()) => {}
         () = check_every_second(&workload, &file.address, &credentials, server.news(), &waker) => {}
         () = frozen::guard(&workload, &file.address, &credentials, server.news(), &waker) => {}
-        () = Box::pin(gateway::guard(&workload, &credentials, &waker)) => {}
+        never = Box::pin(gateway::guard(&workload, &credentials, |why| waker.wake(why))) => match never {},
         () = promotable::guard(&workload, server.news()) => {}
         () = health::report(&file, &server) => {}
         () = Box::pin(heartbeat.exchange(&workload, &file.address, &credentials)) => {}

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    Act, Ballot, Cause, Memory, Rank, Record, Statement, Term, Trouble, View, Vote, Voter,
+    Act, Cause, Follows, Memory, Rank, Record, Statement, Term, Trouble, View, Vote, Voter,
     vote::{certain_winners, choose},
 };
 use crate::limits::{
@@ -86,11 +86,23 @@ impl View<'_> {
         let is_early = waits && waited.without_primary < VOTES_PATIENCE
             || waited.electable < turn
             || record.is_pending() && waited.since_promise < ballot_ends + jitter + turn;
-        let ballot = Ballot {
-            round: record.promised.round.saturating_add(1),
-            unit: record.unit,
-        };
-        (!is_early).then(|| record.promising(ballot).into())
+        (!is_early).then(|| record.promising(record.next_ballot()).into())
+    }
+
+    /// Takes its office up again, if it was the primary of two voters and the other one does not vote.
+    pub(super) fn resume(&self, record: &Record) -> Option<Act> {
+        let mut given = self.votes(record);
+        let has_all = given.remove(&record.unit).is_some_and(|it| it.whole);
+        let may = record.led_alone()
+            && has_all
+            && self.server.follows == Follows::Itself
+            && !given.keys().any(|unit| record.voters.has(*unit))
+            && self.waited.without_primary >= CANDIDATE_PATIENCE;
+        // The promise and the victory are one write. After a promise alone, the record would no longer prove this.
+        may.then(|| {
+            self.win(&record.promising(record.next_ballot()), true)
+                .into()
+        })
     }
 
     /// Returns how long this unit leaves the election to the candidate that it has promised.

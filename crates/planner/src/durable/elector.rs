@@ -144,7 +144,7 @@ impl View<'_> {
         if self.server.follows == Follows::Nobody || self.vote(record).is_some() && is_unranked() {
             return self.detach().or_else(|| self.stand(record));
         }
-        self.stand(record)
+        self.stand(record).or_else(|| self.resume(record))
     }
 
     fn as_primary(&self, record: &Record) -> Option<Act> {
@@ -181,7 +181,11 @@ impl View<'_> {
     fn has_successors(&self, record: &Record) -> bool {
         let mut others = self.in_step(record);
         others.retain(|unit| self.peers.get(unit).is_some_and(Peer::is_fit));
-        record.voters.units.len() >= DURABLE_UNITS_MIN && others.len() >= record.voters.majority()
+        // They may reach each other although some of them do not reach this unit.
+        let mut followers = self.followers(record);
+        let is_told = followers.any(|(unit, it, _)| it.could_replace && others.contains(&unit));
+        record.voters.units.len() >= DURABLE_UNITS_MIN
+            && (is_told || others.len() >= record.voters.majority())
     }
 
     /// Returns what the elector says now. The caller adds [`Statement::fulfilled`] and [`Statement::pulse`].
@@ -197,6 +201,8 @@ impl View<'_> {
             record: record.cloned(),
             vote: record.filter(knows_server).and_then(|it| self.vote(it)),
             trouble: self.trouble(),
+            could_replace: self.primary().is_some_and(|(it, _)| !it.is_fit())
+                && record.is_some_and(|it| self.available_voters() >= it.voters.majority()),
             ..Statement::default()
         };
         if let Some(record) = record.filter(|it| self.leads(it)) {

@@ -127,7 +127,7 @@ impl Observation {
         self.elector(unit).is_some_and(|it| it.has_crashed)
     }
 
-    /// Returns the members whose votes would count in an election now; `None` while Sentinel chooses the primary.
+    /// Returns the members that could vote and take over now; `None` while Sentinel chooses the primary.
     #[must_use]
     pub fn available_voters(&self) -> Option<Vec<UnitName>> {
         let mut members = self.members();
@@ -135,6 +135,7 @@ impl Observation {
             (self.is_voter(unit) || self.local.term_record.is_none())
                 && self.server(unit).is_some_and(|it| it.loading.is_none())
                 && self.obstacle(unit).is_none()
+                && self.elector(unit).is_none_or(|it| it.trouble.is_none())
                 && !self.has_crashed(unit)
         });
         self.is_elected().then_some(members)
@@ -149,7 +150,8 @@ impl Observation {
 
     /// Returns whether `primary` and the voters that work could elect a successor, if it stepped down.
     pub(crate) fn could_elect_after(&self, primary: &UnitName) -> bool {
-        let mut voting = self.members();
+        // A long hook does not see the databag of a voter that has joined since it began.
+        let mut voting = self.effective_members();
         // The votes of units that have crashed help the old primary, which then gets its role back.
         let helps = |unit: &UnitName| self.obstacle(primary).is_none() || !self.has_crashed(unit);
         voting.retain(|it| {

@@ -37,8 +37,10 @@ impl View<'_> {
             "the set of voters never goes back",
         )?;
         if next.has_won() && !before.has_won() {
+            let resumes = before.led_alone() && next.promised == before.next_ballot();
             return holds(
-                next.promised == before.promised && self.server.follows == Follows::Itself,
+                (next.promised == before.promised || resumes)
+                    && self.server.follows == Follows::Itself,
                 "only a detached candidate wins, and only its own ballot",
             );
         }

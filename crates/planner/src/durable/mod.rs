@@ -202,6 +202,8 @@ pub struct Statement {
     pub trouble: Option<Trouble>,
     /// The server's uptime in seconds when the elector last looked. It stands still while the elector hangs.
     pub pulse: Option<u64>,
+    /// On a replica whose primary has trouble, whether it reaches a majority that could take over.
+    pub could_replace: bool,
 }
 
 impl Statement {

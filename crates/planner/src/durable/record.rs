@@ -116,6 +116,20 @@ impl Record {
             .is_none_or(|it| it.ballot < self.promised)
     }
 
+    /// Returns whether it was the last primary of fewer than three voters. No reply has waited for another one, and
+    /// nobody can have been elected since without its promise.
+    pub(super) fn led_alone(&self) -> bool {
+        self.office().is_some() && self.voters.settled && self.voters.copies_needed() == 1
+    }
+
+    /// Returns the ballot with which this unit would stand.
+    pub(super) const fn next_ballot(&self) -> Ballot {
+        Ballot {
+            round: self.promised.round.saturating_add(1),
+            unit: self.unit,
+        }
+    }
+
     /// Returns the record after a promise of `ballot`.
     pub(super) fn promising(&self, ballot: Ballot) -> Self {
         Self {

@@ -34,7 +34,7 @@ fn format_1_is_format_0_with_more_fields() {
     let record = with(RECORD_0, r#","cause":null"#);
     assert_eq!(rewritten::<Record>(RECORD_0), numbered(&record));
     assert_eq!(rewritten::<Start>(START_0), numbered(START_0));
-    let more = r#","confirmed":false,"trouble":null,"pulse":null"#;
+    let more = r#","confirmed":false,"trouble":null,"pulse":null,"could_replace":false"#;
     let statement = numbered(&with(&STATEMENT_0.replace("RECORD", &record), more));
     assert_eq!(
         rewritten::<Statement>(&STATEMENT_0.replace("RECORD", RECORD_0)),

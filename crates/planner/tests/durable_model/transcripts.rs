@@ -379,3 +379,40 @@ fn a_unit_that_has_crashed_cannot_vouch_for_another_replica() {
          0.3 1 has caught up",
     );
 }
+
+#[test]
+fn a_primary_with_a_full_disk_makes_way_for_a_majority_that_it_does_not_reach() {
+    check(
+        3,
+        "> cut: 0 1
+         > server cannot write: 0
+         > storage is full: 0
+         4.9 0 detaches
+         5.0 1 stands with ballot 2 of 1
+         5.1 1 detaches
+         5.1 2 promises ballot 2 of 1
+         5.2 2 detaches
+         5.4 1 wins: the primary did not answer
+         5.5 1 promotes
+         5.9 2 follows 1",
+    );
+}
+
+#[test]
+fn of_two_units_only_the_primary_goes_on_alone_and_only_if_it_has_not_crashed() {
+    check(
+        2,
+        "> write: 0 1
+         > isolate: 1
+         > restart: 0 1
+         1.9 0 wins: the primary restarted or stepped down
+         2.0 0 promotes
+         2.2 0 starts its log
+         > heal
+         0.0 1 promises ballot 2 of 0
+         0.2 1 follows 0
+         > isolate: 1
+         > crash: 0
+         nothing happens",
+    );
+}

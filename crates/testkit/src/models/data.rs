@@ -104,7 +104,7 @@ impl Histories {
     /// Adds to a branch at its end.
     pub fn append(&mut self, at: Data, now: Millis, bytes: u64, event: Event) -> Data {
         let history = &mut self.all[at.branch];
-        debug_assert!(
+        assert!(
             history.end == at.offset,
             "only the newest server of a history extends it"
         );
