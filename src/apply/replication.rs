@@ -87,9 +87,9 @@ pub(super) async fn apply_settings(ctx: &Context) -> anyhow::Result<()> {
     let info = client.replication().await?;
     let link = info.link.as_ref();
     if let Some((link, primary)) = link.and_then(|link| Some((link, link.primary.as_ref()?)))
-        && with_tls.is_some_and(|with_tls| with_tls != link.tls)
+        && let Some(with_tls) = with_tls.filter(|it| !link.has_right_port(client.endpoint(), *it))
     {
-        calm_sentinels(ctx, !link.tls).await;
+        calm_sentinels(ctx, with_tls).await;
         // It resumes on the other port where it was. Only the elector may attach a server that it may just have detached.
         let own = endpoint(&ctx.juju.address, SERVER_PORT)?;
         let is_elected = terms::is_elected(ctx).await;

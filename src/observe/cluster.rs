@@ -246,7 +246,7 @@ async fn server(
     // A replica that looks for its primary on the other port has applied only half of the change.
     if let Some(link) = &info.link
         && let Some(tls) = values.get_mut(TLS_REPLICATION)
-        && (tls == "yes") != link.tls
+        && !link.has_right_port(client.endpoint(), tls == "yes")
     {
         "interrupted".clone_into(tls);
     }

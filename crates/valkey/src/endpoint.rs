@@ -71,6 +71,15 @@ impl Endpoint {
         self.with_port(known.filter(|_| tls).map_or(self.port, |(_, tls)| tls))
     }
 
+    /// Returns the endpoint at which the server `replica` looks for this primary, if it replicates with TLS or without.
+    ///
+    /// A server that follows itself always gets the port without TLS. After a handshake with itself, it would wait for its
+    /// own reply, and serve nobody for five seconds of every six.
+    #[must_use]
+    pub(crate) fn as_primary_of(&self, replica: &Self, tls: bool) -> Self {
+        self.for_peer(tls && self != replica)
+    }
+
     /// Returns the host, without brackets.
     #[must_use]
     pub fn host(&self) -> &str {

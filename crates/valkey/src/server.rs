@@ -203,7 +203,7 @@ impl ServerClient {
             Some(primary) => {
                 let own = self.config_get(&[TLS_REPLICATION]).await?;
                 let tls = own.get(TLS_REPLICATION).is_some_and(|value| value == "yes");
-                let port = primary.for_peer(tls).port();
+                let port = primary.as_primary_of(self.endpoint(), tls).port();
                 replicaof.arg(primary.host()).arg(port)
             }
             None => replicaof.arg("NO").arg("ONE"),

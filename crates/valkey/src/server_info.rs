@@ -162,6 +162,15 @@ pub struct Persistence {
     pub aof_last_rewrite_ok: bool,
 }
 
+impl PrimaryLink {
+    /// Returns whether the server at `own` has the right port for its primary, if it replicates with TLS or without.
+    #[must_use]
+    pub fn has_right_port(&self, own: &Endpoint, tls: bool) -> bool {
+        let primary = self.primary.as_ref();
+        primary.is_none_or(|it| self.tls == (it.as_primary_of(own, tls).port() == SERVER_TLS_PORT))
+    }
+}
+
 impl Persistence {
     /// Returns whether the append-only file is being rewritten, or about to be.
     #[must_use]

@@ -245,7 +245,7 @@ impl ServerSettings {
         lines.add(password, self.replication_password.expose());
         let tls = self.replicates_with_tls();
         if let Some(primary) = &self.replicaof {
-            let primary = primary.for_peer(tls);
+            let primary = primary.as_primary_of(&self.endpoint, tls);
             lines.add(
                 "replicaof",
                 format_args!("{} {}", primary.host(), primary.port()),
@@ -461,6 +461,10 @@ mod tests {
             assert_eq!(line(&text, name), Some(expected), "{name}");
         }
         assert_eq!(without_tls(&text), plain);
+
+        settings.replicaof = Some(settings.endpoint.clone());
+        let text = settings.render().unwrap();
+        assert!(line(&text, "replicaof").unwrap().ends_with(" 6379"));
     }
 
     #[test]
