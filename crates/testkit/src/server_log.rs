@@ -24,7 +24,9 @@ pub fn load_errors(log: &str) -> Vec<&str> {
         }
         let is_warning =
             loading.is_some() && loading == process && line.split(' ').nth(5) == Some("#");
-        let is_excused = CUT_END.iter().any(|text| line.contains(text));
+        // A client that leaves during its handshake says nothing about the files.
+        let is_excused = CUT_END.iter().any(|text| line.contains(text))
+            || line.contains("Error accepting a client connection");
         if is_warning && !is_excused || line.contains("== CRITICAL ==") {
             errors.push(line);
         }
