@@ -109,7 +109,7 @@ failover-history:
 
 import-data:
   description: |
-    Copies the data of another Valkey or Redis server, or of a snapshot, into this application. Runs on the
+    Copies the data of another Valkey or Redis server, or of its files, into this application. Runs on the
     primary, and changes nothing on the other server. Your current data stays unchanged until the copy is
     complete; then the copy replaces it in one step. First stop the programs that write to the other server,
     or add `follow`. Give one of `host`, `file` and `object`.
@@ -154,10 +154,12 @@ import-data:
         cancel-import. Clients of this application get the error NOPERM meanwhile.
     file:
       type: string
-      description: Path of a snapshot on this unit, such as /tmp/dump.rdb.
+      description: >-
+        Path on this unit of a snapshot such as /tmp/dump.rdb, of an append-only file, or of a folder
+        `appendonlydir` with its manifest.
     object:
       type: string
-      description: Name of a snapshot in the bucket of the store for backups, with its folders.
+      description: As `file`, in the bucket of the store for backups, with its folders.
     replace:
       type: boolean
       default: false
@@ -177,13 +179,24 @@ complete-import:
     primary. Applies the last write, compares the numbers of keys and a sample, and lets clients in. If the
     other server still accepts writes, the action fails and the import goes on.
   params:
+    force:
+      type: boolean
+      default: false
+      description: >-
+        Open the copy as it is, without asking the other server. For a server that is gone, or an import that
+        has stopped. The result says up to when the copy has all writes.
     format: *format
   additionalProperties: false
 
 cancel-import:
   description: |
-    Gives up an import with `follow`: deletes what it has copied, and lets clients in. Runs on the primary.
+    Gives up an import with `follow`: deletes what it has copied, and lets clients in. Runs on the primary. A
+    complete copy is preserved on the storage first, because it may be the last one.
   params:
+    force:
+      type: boolean
+      default: false
+      description: Delete the copy without preserving it.
     format: *format
   additionalProperties: false
 

@@ -303,6 +303,25 @@ tests:
           - {labels: '{alertname="ValkeyBackupBroken"}', value: 1}
           - {labels: '{alertname="ValkeyBackupLogBehind"}', value: 1}
 
+  - name: a live move falls behind, and then loses its source
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'valkey_import_lag_seconds{juju_application="v", juju_unit="v/0"}', values: '0x4 31x9 stale'}
+      - {series: 'valkey_import_failing{juju_application="v", juju_unit="v/0"}', values: '0x14 1x9'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ValkeyImportLagging"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="ValkeyImportStalled"}', value: 1}
+
   - name: a machine fails, then the collector
     interval: 1m
     input_series:

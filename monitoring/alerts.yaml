@@ -246,3 +246,21 @@ groups:
           summary: "The store lacks recent writes of {{ $labels.juju_application }}."
           description: Check the connection from the primary to the store.
           runbook: docs/reference/alerts.md#valkeybackuplogbehind
+
+      - alert: ValkeyImportStalled
+        expr: valkey_import_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The live move into {{ $labels.juju_application }} does not advance."
+          description: Its copy is getting older. See juju status.
+          runbook: docs/reference/alerts.md#valkeyimportstalled
+
+      - alert: ValkeyImportLagging
+        expr: valkey_import_lag_seconds > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The live move into {{ $labels.juju_application }} is behind its source."
+          description: The source writes faster than the copy follows. See juju status.
+          runbook: docs/reference/alerts.md#valkeyimportlagging

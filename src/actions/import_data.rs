@@ -2,11 +2,12 @@
 //! an import that follows its source.
 
 mod copy;
+mod file;
 pub(super) mod follow;
+mod parts;
 mod replaced;
 mod request;
 mod room;
-mod snapshot;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Map, Value};
@@ -19,9 +20,9 @@ use crate::{
 use planner::{Intent, Observation};
 use valkey::{
     ServerClient,
-    import::{DataClient, Reached, SECRET_KEYS, Source},
+    import::{DataClient, Reached, SECRET_KEYS, Source, limit_values_to},
 };
-use workload::Workload;
+use workload::{Workload, machine::own_memory_bytes};
 
 use self::request::{ImportRequest, Origin};
 use super::answer::Answer;
@@ -40,16 +41,19 @@ struct Primary<'a> {
     target: DataClient,
 }
 
-/// Imports the data of another server, or of a snapshot.
+/// Imports the data of another server, or of a file.
 ///
 /// # Errors
 ///
 /// When the import is not possible, with what to do. The application's data is unchanged then.
 pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::Result<Answer> {
     let request = ImportRequest::read(parameters).map_err(anyhow::Error::msg)?;
+    if let Some(bytes) = own_memory_bytes() {
+        limit_values_to(bytes);
+    }
     let primary = Primary::of(ctx, "import-data").await?;
     let Origin::Server(source) = &request.origin else {
-        return Box::pin(snapshot::import(&primary, &request)).await;
+        return Box::pin(file::import(&primary, &request)).await;
     };
     let reached = primary.reach(source, request.secret.as_deref()).await?;
     if request.follow {

@@ -145,8 +145,8 @@ async fn run_action(
         }
         "create-support-bundle" => Box::pin(support_bundle::run(ctx)).await,
         "import-data" => Box::pin(import_data::run(ctx, parameters)).await,
-        "complete-import" => Box::pin(import_data::follow::complete(ctx)).await,
-        "cancel-import" => Box::pin(import_data::follow::cancel(ctx)).await,
+        "complete-import" => Box::pin(import_data::follow::complete(ctx, parameters)).await,
+        "cancel-import" => Box::pin(import_data::follow::cancel(ctx, parameters)).await,
         "rotate-client-passwords" => {
             let application = parameters.get("application").and_then(Value::as_str);
             match Box::pin(client_passwords::change_passwords(ctx, application)).await {
@@ -188,6 +188,9 @@ async fn external_findings(ctx: &Context, seen: &Observation) -> pods::services:
                 units.join(", ")
             )
         }));
+    found
+        .wrong
+        .extend(crate::data::shut_out::reason(ctx).await.map(str::to_owned));
     found.wrong.extend(name_service::trouble(ctx).await);
     gateway::check(ctx, seen, &mut found).await;
     found

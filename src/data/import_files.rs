@@ -59,6 +59,8 @@ pub(crate) struct ImportState {
     /// After the copy: how much of the source's writes is missing, and the age of the oldest missing one.
     pub lag_bytes: Option<u64>,
     pub lag_s: Option<u64>,
+    /// While it is being completed: the percentage of keys that have their times back.
+    pub released_percent: Option<u64>,
     /// Why the import does not advance.
     pub trouble: Option<String>,
 }
@@ -70,6 +72,12 @@ impl File for ImportState {
 impl ImportState {
     /// Returns what the status says about the progress. Each change runs a hook, so the steps are coarse.
     pub fn progress(&self) -> String {
+        if let Some(percent) = self.released_percent {
+            return format!(
+                "{} % of the keys have their expiry back",
+                percent.min(99) / 10 * 10
+            );
+        }
         match (&self.trouble, self.copied_keys, self.lag_s) {
             (Some(why), ..) => format!(
                 "trying again: {}",
@@ -98,8 +106,18 @@ pub(crate) fn describe(record: &Move, state: Option<&ImportState>) -> String {
     } else {
         ""
     };
+    if let (Some(why), Phase::Following(_)) = (&record.halted, &record.phase) {
+        return format!(
+            "the import has stopped; complete-import force=true opens its copy, cancel-import preserves it: {why}"
+        );
+    }
     match (&record.phase, state) {
         (Phase::Failed(why), _) => format!("the import failed, run cancel-import: {why}"),
+        (Phase::Completing, Some(state))
+            if state.released_percent.is_some() || state.trouble.is_some() =>
+        {
+            format!("completing the import from {source}: {}", state.progress())
+        }
         (Phase::Completing, _) => format!("completing the import from {source}"),
         (Phase::Copying | Phase::Following(_), Some(state)) => {
             format!("importing from {source}: {}{again}", state.progress())

@@ -3,14 +3,31 @@
 use anyhow::ensure;
 use tokio::time::{Instant, sleep};
 
+use super::{
+    backup_files::{File as _, is_closed},
+    import_files::SourceLogin,
+};
 use crate::unit::{
     connections::server_client,
+    context::Context,
     limits::{CLOSURE_POLL, RESTORE_CLOSE_LIMIT, RESTORE_CONFIRM_LIMIT},
 };
 use valkey::{
     Credentials, ServerClient,
     import::{DataClient, ImportError, access},
 };
+
+/// Says that clients are shut out and why, if they are.
+pub(crate) async fn reason(ctx: &Context) -> Option<&'static str> {
+    let workload = ctx.workload.as_ref()?;
+    if !is_closed(Some(workload)).await {
+        return None;
+    }
+    Some(match SourceLogin::read(workload).await {
+        Some(_) => "clients are shut out until complete-import or cancel-import",
+        None => "clients are shut out during a restore in place",
+    })
+}
 
 /// Connects to the replicas that follow the primary. Any other one shuts its clients out once it has caught up.
 pub(crate) async fn with_replicas(

@@ -74,6 +74,7 @@ async fn follow_record(
     let text = import_files::describe(&record, state.as_ref());
     Ok(Some(match record.phase {
         Phase::Failed(_) => Note::blocking(text),
+        Phase::Following(_) if record.halted.is_some() => Note::blocking(text),
         // Juju sends no event when somebody corrects the secret.
         _ if state.is_some_and(|it| it.trouble.is_some()) => Note::work(text).until_solved(),
         _ => Note::work(text),

@@ -6,7 +6,7 @@ use tracing::warn;
 use crate::{
     apply,
     daemons::{metrics::Facts, offline},
-    data::{backup_files, history, stale_primary::StalePrimary},
+    data::{backup_files, history, shut_out, stale_primary::StalePrimary},
     settings, status,
     unit::{
         context::{Context, unix_now},
@@ -200,7 +200,10 @@ pub(super) async fn show(
                 ctx.tools.status_set_app(&status).await
             }
             None => {
-                let status = status::of_application(ctx, seen);
+                let mut status = status::of_application(ctx, seen);
+                if let Some(reason) = shut_out::reason(ctx).await {
+                    status = status::while_shut_out(&status, reason, notes);
+                }
                 ctx.tools.status_set_app(&status).await
             }
         }

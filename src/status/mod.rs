@@ -303,6 +303,16 @@ pub fn of_application(ctx: &Context, seen: &Observation) -> Status {
     of_members(seen, ctx.option_problem.clone())
 }
 
+/// Adds to the application's status that clients are shut out. It is `blocked` if a person has to act.
+pub(crate) fn while_shut_out(status: &Status, reason: &str, notes: &[Note]) -> Status {
+    let kind = match status.kind {
+        _ if notes.iter().any(|it| it.urgency == Urgency::Blocking) => StatusKind::Blocked,
+        StatusKind::Active => StatusKind::Maintenance,
+        other => other,
+    };
+    Status::new(kind, format!("{}; {reason}", status.message))
+}
+
 fn of_members(seen: &Observation, option_problem: Option<String>) -> Status {
     let members = seen.members();
     let refused = || planner::starting::hidden_data(seen).map(|reason| reason.to_string());

@@ -2,12 +2,14 @@
 
 mod access;
 mod follow;
+mod last_copy;
+mod logs;
 mod snapshots;
 mod versions;
 
 use serde_json::Value;
 use testkit::{
-    foreign::run,
+    foreign::{info, run},
     hooks::says,
     model::{A_UNIT, Model},
     oracles,
@@ -70,4 +72,14 @@ fn write_large_values(wire: &mut Wire) {
         wire,
         "EXPIRE large:set 90000; SETRANGE large:text 2000000 end; SADD numbers 1 2 70000",
     );
+}
+
+/// Has a server rewrite its append-only file, and waits for that.
+fn rewrite_log(model: &Model, server: &mut Wire) {
+    run(server, "BGREWRITEAOF");
+    model.wait_until("the log is rewritten", A_UNIT, || {
+        let states =
+            ["aof_rewrite_scheduled", "aof_rewrite_in_progress"].map(|it| info(server, it));
+        (states == ["0"; 2]).then_some(()).ok_or(states.join(" "))
+    });
 }

@@ -417,30 +417,52 @@ impl Connection {
         all: &Pipeline,
         within: Duration,
     ) -> Result<Vec<Value>, ValkeyError> {
+        let values = self.ask_each(name, all, within).await?;
+        match self.first_refusal(name, &values) {
+            Some((_, error)) => Err(error),
+            None => Ok(values),
+        }
+    }
+
+    /// As [`Connection::ask_all`], with the refusals among the replies.
+    pub(super) async fn ask_each(
+        &self,
+        name: &'static str,
+        all: &Pipeline,
+        within: Duration,
+    ) -> Result<Vec<Value>, ValkeyError> {
         if all.cmd_iter().next().is_none() {
             return Ok(Vec::new());
         }
-        let values = match timeout(within, self.link.send_all(all)).await {
-            Ok(Ok(values)) => values,
-            Ok(Err(err)) => return Err(ValkeyError::sort(&self.endpoint, name, &err)),
-            Err(_) => {
-                return Err(ValkeyError::Timeout {
-                    endpoint: self.endpoint.clone(),
-                    command: name,
-                    after: within,
-                });
-            }
-        };
-        // What a transaction did stands in the answer to its end.
-        let inside = values.iter().flat_map(list_of);
-        let refused = values.iter().chain(inside).find_map(|value| match value {
-            Value::ServerError(err) => Some(err.clone()),
-            _ => None,
-        });
-        match refused {
-            Some(err) => Err(ValkeyError::sort(&self.endpoint, name, &err.into())),
-            None => Ok(values),
+        match timeout(within, self.link.send_all(all)).await {
+            Ok(values) => values.map_err(|err| ValkeyError::sort(&self.endpoint, name, &err)),
+            Err(_) => Err(ValkeyError::Timeout {
+                endpoint: self.endpoint.clone(),
+                command: name,
+                after: within,
+            }),
         }
+    }
+
+    /// Returns the first refusal among the replies to several commands, and the number of its command.
+    pub(super) fn first_refusal(
+        &self,
+        name: &'static str,
+        values: &[Value],
+    ) -> Option<(usize, ValkeyError)> {
+        // What a transaction did stands in the answer to its end.
+        let inside = values.iter().enumerate().flat_map(|(end, value)| {
+            let replies = list_of(value);
+            (end.saturating_sub(replies.len())..).zip(replies)
+        });
+        let mut all = values.iter().enumerate().chain(inside);
+        all.find_map(|(at, value)| match value {
+            Value::ServerError(err) => Some((
+                at,
+                ValkeyError::sort(&self.endpoint, name, &err.clone().into()),
+            )),
+            _ => None,
+        })
     }
 
     /// As [`Connection::ask`], for commands that answer a text.

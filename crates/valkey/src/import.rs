@@ -13,11 +13,15 @@ mod compare;
 mod copy;
 pub(crate) mod expiry;
 mod facts;
+mod file;
 mod follow;
 mod in_place;
 mod loader;
+pub(crate) mod memory;
 mod moves;
+mod replay;
 mod restore;
+mod save;
 mod source;
 mod staging;
 mod target;
@@ -31,10 +35,13 @@ use crate::rdb::RdbError;
 use crate::{Endpoint, ServerClient, ValkeyError};
 
 pub use copy::Import;
+pub use expiry::has_import_mode;
 pub use facts::{DataFacts, Standing, WRITES_SAMPLE, took_writes};
+pub use file::FileContent;
 pub use follow::{Progress, check_followable};
 pub use in_place::{InPlace, Stage};
-pub use moves::{Move, Phase, Position};
+pub use memory::limit_values_to;
+pub use moves::{Move, Phase, Position, Preserved};
 pub use restore::{PrivateClient, Restore};
 pub use source::{Reached, SECRET_KEYS, Secret, Source};
 pub use target::memory_limit;
@@ -66,6 +73,19 @@ pub enum ImportError {
     /// A command to the application's primary failed.
     #[error("cannot write to the primary")]
     Target(#[from] ValkeyError),
+    /// The primary refused a command for what it is. Trying again does not help.
+    #[error("the primary refused {command} ({reply}): {remedy}")]
+    Refused {
+        /// The command and its key.
+        command: String,
+        /// The primary's reply.
+        reply: String,
+        /// What to do.
+        remedy: &'static str,
+    },
+    /// The copy of a live move cannot go on from its position, and has to be preserved before it is replaced.
+    #[error("the copy cannot go on from its position")]
+    CopyNeeded,
     /// A snapshot cannot be read.
     #[error(transparent)]
     Snapshot(#[from] RdbError),
@@ -115,6 +135,7 @@ impl ImportError {
     pub fn is_lasting(&self) -> bool {
         match self {
             Self::Unfit(_)
+            | Self::Refused { .. }
             | Self::Newer
             | Self::NoMemory
             | Self::NoDatabase { .. }

@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod aof;
+mod commands;
 pub mod configuration;
 mod connection;
 pub mod connection_limit;

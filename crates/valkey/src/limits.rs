@@ -471,3 +471,15 @@ pub const FOLLOW_GATHER_PAUSE: Duration = Duration::from_millis(10);
 
 /// Number of keys in each database that are compared before an import is complete.
 pub const FOLLOW_SAMPLE_KEYS: usize = 200;
+
+/// Memory that the charm's processes need beside the values of an import or restore.
+pub(crate) const IMPORT_MEMORY_RESERVE_BYTES: u64 = 192 * 1024 * 1024;
+
+/// How often a value is in memory on its way: as it arrives, as a piece, as a command, encoded, and in the socket's buffer.
+pub(crate) const IMPORT_VALUE_COPIES: u64 = 5;
+
+/// Values of this size are accepted however little memory there is.
+pub(crate) const IMPORT_VALUE_BYTES_MIN: u64 = 16 * 1024 * 1024;
+
+/// Memory that an argument of a command takes beside its bytes.
+pub(crate) const ARGUMENT_OVERHEAD_BYTES: usize = 32;

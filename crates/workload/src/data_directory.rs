@@ -223,6 +223,23 @@ impl Workload {
         blocking(move || Ok(preserved::list(&layout))).await
     }
 
+    /// Deletes the preserved set in this directory, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::preserved_sets`].
+    pub async fn discard_preserved(&self, directory: &str) -> Result<(), WorkloadError> {
+        let mut sets = self.preserved_sets().await?;
+        sets.retain(|set| set.path.as_os_str() == directory);
+        blocking(move || {
+            for set in sets {
+                preserved::discard(&set.path);
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Reads the identity document next to the data; `None` if it does not exist.
     ///
     /// # Errors

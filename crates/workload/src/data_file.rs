@@ -22,6 +22,12 @@ impl DataFile {
         Ok(Self(Arc::new(beneath::open(path)?)))
     }
 
+    /// Lists the files of a directory, as safely.
+    pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
+        let names = beneath::names(directory)?.into_iter();
+        Ok(names.filter_map(|name| name.into_string().ok()).collect())
+    }
+
     /// Returns its size.
     pub fn bytes(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())

@@ -48,6 +48,12 @@ pub fn running_time() -> Duration {
     )
 }
 
+/// Returns the memory that this process can use. On Kubernetes, that is the limit of the charm's container.
+#[must_use]
+pub fn own_memory_bytes() -> Option<u64> {
+    crate::memory::here()
+}
+
 /// Returns how many processes the kernel has killed for lack of memory, if it says so.
 #[must_use]
 pub fn memory_kills() -> Option<u64> {

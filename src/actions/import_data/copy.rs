@@ -125,7 +125,7 @@ impl<'a> Copy<'a> {
         }
         let (keys, writes_missing) = done?;
         // Only save the replaced data now, because it has every write that was made here during the copy.
-        let replaced = preserve_replaced(self.primary.workload, &self.primary.server, import).await;
+        let replaced = preserve_replaced(self.primary.workload, import).await;
         let replaced = replaced.unwrap_or_else(|error| {
             Some(format!("the highest databases of this application, because it could not be saved: {error:#}"))
         });

@@ -1,9 +1,14 @@
 //! Begins, completes and cancels an import that follows its source. The backup service does the work in between.
 
-use std::{collections::BTreeSet, fmt::Write as _, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    time::Instant,
+};
 
 use anyhow::{Context as _, bail, ensure};
-use serde_json::json;
+use jiff::Timestamp;
+use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
 use crate::{
@@ -12,7 +17,7 @@ use crate::{
     data::{
         backup_files::File as _,
         import_files::{ImportState, describe},
-        shut_out,
+        preserve, shut_out,
     },
     unit::{
         context::Context,
@@ -21,13 +26,19 @@ use crate::{
 };
 use planner::numbers::imports::{Comparison, Objection};
 use valkey::{
-    ServerClient,
+    ServerClient, ValkeyError,
     import::{
-        DataClient, InPlace, Move, Phase, Reached, Source, Standing, check_followable, took_writes,
+        DataClient, InPlace, Move, Phase, Reached, Source, Standing, check_followable,
+        has_import_mode, took_writes,
     },
 };
+use workload::machine;
 
-use super::{Primary, UNREADABLE, replaced::preserve_snapshot, request::ImportRequest, room};
+use super::{
+    Primary, UNREADABLE,
+    request::{ImportRequest, is},
+    room,
+};
 
 const NONE: &str = "no import follows its source: begin one with import-data follow=true";
 
@@ -39,6 +50,12 @@ impl Primary<'_> {
             .as_ref()
             .context("there are no passwords")?;
         shut_out::with_replicas(&self.server, credentials).await
+    }
+
+    /// Waits until clients have access. A replica that cannot be asked lets them in by itself.
+    async fn await_open(&self) {
+        let servers = self.with_replicas().await;
+        shut_out::await_open(&servers.unwrap_or_else(|_| vec![self.server.clone()])).await;
     }
 }
 
@@ -66,22 +83,25 @@ pub(super) async fn begin(
             highest + 1
         );
     }
-    let mut record = Move {
-        source: source.clone(),
-        secret: request.secret.clone(),
+    let memory_limit_bytes = memory_of(&ours, primary.workload.memory_bytes()).limit_bytes;
+    let mut record = Move::new(
+        source.clone(),
+        request.secret.clone(),
         databases,
-        memory_limit_bytes: memory_of(&ours, primary.workload.memory_bytes()).limit_bytes,
-        replaced: None,
-        copies: 0,
-        has_field_expiry: false,
-        phase: Phase::Closing,
-    };
+        memory_limit_bytes,
+    );
+    let servers = primary.with_replicas().await?;
+    let mut all_have_import_mode = true;
+    for server in &servers {
+        all_have_import_mode &= has_import_mode(server.info().await?.version);
+    }
+    record.import_mode = all_have_import_mode.then(BTreeMap::new);
+    let mut expired = BTreeMap::new();
     let prepare = async {
-        shut_out::close(
-            async || claim.close_for(&record).await,
-            &primary.with_replicas().await?,
-        )
-        .await?;
+        shut_out::close(async || claim.close_for(&record).await, &servers).await?;
+        for server in &servers {
+            expired.extend([DataClient::of_server(server).expired().await?]);
+        }
         // Clients could write until now.
         let ours = primary.target.content().await?;
         if ours.total() == 0 && !ours.has_functions {
@@ -91,8 +111,9 @@ pub(super) async fn begin(
             request.replace,
             "this application has keys or functions, which the import would replace: add replace=true to allow this"
         );
-        let kept = preserve_snapshot(primary.workload, &primary.server).await?;
-        kept.context("there is no snapshot to keep").map(Some)
+        preserve::before_import(primary.workload, &primary.target)
+            .await
+            .map(Some)
     };
     match claim.holding(Box::pin(prepare)).await {
         Ok(replaced) => (record.replaced, record.phase) = (replaced, Phase::Copying),
@@ -102,6 +123,7 @@ pub(super) async fn begin(
             return Err(error);
         }
     }
+    record.import_mode = all_have_import_mode.then_some(expired);
     claim.record(&record).await?;
     let mut text = format!(
         "Copying {} keys of {source}, and then following its writes. Clients are shut out here meanwhile\n\
@@ -122,6 +144,15 @@ fn tell_replaced(text: &mut String, record: &Move) {
     }
 }
 
+/// Returns where the last complete copy is that a new one has replaced.
+fn earlier_copy(record: &Move) -> Option<String> {
+    let copy = record.preserved.as_ref()?;
+    Some(format!(
+        "An earlier copy of {} keys is preserved on {} in {}",
+        copy.keys, copy.unit, copy.path
+    ))
+}
+
 /// Returns where the source stands. A replica's offset would prove nothing.
 async fn leads(source: &Source, client: &DataClient) -> anyhow::Result<Standing> {
     let standing = client.standing().await.context(UNREADABLE)?;
@@ -133,14 +164,23 @@ async fn leads(source: &Source, client: &DataClient) -> anyhow::Result<Standing>
 }
 
 /// Action `complete-import`.
-pub(crate) async fn complete(ctx: &Context) -> anyhow::Result<Answer> {
-    let begun = Instant::now();
+pub(crate) async fn complete(
+    ctx: &Context,
+    parameters: &Map<String, Value>,
+) -> anyhow::Result<Answer> {
+    let (begun, is_forced) = (Instant::now(), is(parameters, "force"));
     let primary = Primary::of(ctx, "complete-import").await?;
     let record = primary.server.current_move().await?.context(NONE)?;
     let source = &record.source;
     let proof = match record.phase {
-        Phase::Following(_) => {
-            let reached = primary.reach(source, record.secret.as_deref()).await?;
+        Phase::Following(_) if is_forced => None,
+        Phase::Following(_) if record.halted.is_none() => {
+            let reached = primary.reach(source, record.secret.as_deref()).await;
+            let reached = reached.map_err(|error| {
+                anyhow::anyhow!(
+                    "{error:#}; if it is gone for good, force=true opens the copy as it is"
+                )
+            })?;
             Some(Box::pin(prove(&primary, &record, &reached.client)).await?)
         }
         Phase::Completing => None,
@@ -149,41 +189,74 @@ pub(crate) async fn complete(ctx: &Context) -> anyhow::Result<Answer> {
     // This ends the link to the source.
     let claim = InPlace::claim(&primary.target, true).await?;
     let last = claim.current_move().await?.context(NONE)?;
-    let is_same_copy = last.copies == record.copies
-        && matches!(last.phase, Phase::Following(_) | Phase::Completing);
+    let is_same_copy = last.copies == record.copies && last.is_complete();
     ensure!(is_same_copy, "{}", not_ready(&primary, &last).await);
-    let servers = primary.with_replicas().await?;
-    finish_import(&claim, &primary.writer, &last)
+    let show = async |percent| {
+        primary
+            .tell(&format!("{percent} % of the keys have their expiry back"))
+            .await;
+    };
+    finish_import(&claim, &primary.writer, &last, show)
         .await
         .context("the data is complete, and the unit goes on opening the application")?;
-    shut_out::await_open(&servers).await;
+    primary.await_open().await;
 
     let keys = primary.target.content().await?.total();
     let seconds = begun.elapsed().as_secs_f64();
     let mut text = format!(
         "The import of {keys} keys from {source} is complete after {seconds:.1} s; clients have access\n"
     );
+    let (mut offset, sampled) = proof.unzip();
+    let mut current_at = None;
     if let Some((offset, sampled)) = proof {
         let _ = writeln!(
             text,
             "All writes up to its offset {offset} are applied; the numbers of keys and a sample of {sampled} agree"
         );
+    } else if let Some(position) = last.position() {
+        offset = Some(position.offset);
+        current_at = last
+            .current_at_ms
+            .and_then(|it| Timestamp::from_millisecond(it).ok());
+        tell_forced(&mut text, &last, position.offset, current_at);
     }
+    text.extend(earlier_copy(&last).map(|it| it + "\n"));
     tell_replaced(&mut text, &last);
-    let (offset, sampled) = proof.unzip();
     Answer::new(
         text,
         &json!({
             "from": source.to_string(), "keys": keys, "offset": offset, "sampled": sampled, "replaced": last.replaced,
+            "current-at": current_at, "preserved": last.preserved.as_ref().map(|it| &it.path),
         }),
     )
 }
 
+/// Says how old a copy is that was not compared with its source.
+fn tell_forced(text: &mut String, record: &Move, offset: u64, current_at: Option<Timestamp>) {
+    let _ = write!(
+        text,
+        "It was not compared. It has the writes up to its offset {offset}"
+    );
+    if let Some(at) = current_at {
+        let age_s = machine::now().duration_since(at).as_secs();
+        let _ = write!(
+            text,
+            ", and all that were made before {at:.0}, {age_s} s ago"
+        );
+    }
+    text.push_str("; later ones are missing\n");
+    if let Some(why) = &record.halted {
+        let _ = writeln!(text, "It had stopped: {why}");
+    }
+}
+
 async fn not_ready(primary: &Primary<'_>, record: &Move) -> String {
     let state = ImportState::read(primary.workload).await;
+    let earlier = earlier_copy(record).map(|it| format!(". {it}"));
     format!(
-        "the import is not in sync: {}",
-        describe(record, state.as_ref())
+        "the import is not in sync: {}{}",
+        describe(record, state.as_ref()),
+        earlier.unwrap_or_default()
     )
 }
 
@@ -194,6 +267,10 @@ async fn prove(
     theirs: &DataClient,
 ) -> anyhow::Result<(u64, usize)> {
     let (ours, source) = (&primary.target, &record.source);
+    if record.import_mode.is_some() {
+        // The server counts keys whose time is over, so the comparison has to see them.
+        ours.see_expired().await?;
+    }
     let before = theirs.facts().await.context(UNREADABLE)?;
     let quiet_since = Instant::now();
     catch_up(primary, source, theirs).await?;
@@ -260,24 +337,56 @@ async fn catch_up(
 }
 
 /// Action `cancel-import`.
-pub(crate) async fn cancel(ctx: &Context) -> anyhow::Result<Answer> {
+pub(crate) async fn cancel(
+    ctx: &Context,
+    parameters: &Map<String, Value>,
+) -> anyhow::Result<Answer> {
+    let is_forced = is(parameters, "force");
     let primary = Primary::of(ctx, "cancel-import").await?;
-    primary.server.current_move().await?.context(NONE)?;
+    let read = async || match primary.server.current_move().await {
+        Err(ValkeyError::Shape { .. }) if is_forced => {
+            let unknown = Move::new(Source::default(), None, primary.databases().await?, 0);
+            Ok(Move {
+                phase: Phase::Copying,
+                ..unknown
+            })
+        }
+        Err(error @ ValkeyError::Shape { .. }) => {
+            bail!("{error}: add force=true to delete the import's data")
+        }
+        other => other?.context(NONE),
+    };
+    read().await?;
     let claim = InPlace::claim(&primary.target, true).await?;
-    let record = claim.current_move().await?.context(NONE)?;
-    ensure!(
-        record.phase != Phase::Completing,
-        "the import is being completed: wait for that"
-    );
+    let mut record = read().await?;
+    let mut preserved = None;
+    if record.is_complete() && !is_forced && primary.target.content().await?.total() > 0 {
+        let path = claim
+            .holding(preserve::moved_copy(
+                primary.workload,
+                &primary.target,
+                &record,
+            ))
+            .await;
+        preserved = Some(path.context("the import goes on, because its copy cannot be preserved; force=true deletes it all the same")?);
+    }
+    if record.is_complete() {
+        record.phase = Phase::Copying;
+    }
     claim.end_move(&record).await?;
-    shut_out::await_open(&primary.with_replicas().await?).await;
+    primary.await_open().await;
     let mut text = format!(
         "The import from {} is cancelled and its data deleted; clients have access\n",
         record.source
     );
+    match &preserved {
+        Some(path) => _ = writeln!(text, "Its copy is preserved in {path}"),
+        None => text.extend(earlier_copy(&record).map(|it| it + "\n")),
+    }
     tell_replaced(&mut text, &record);
+    let preserved = preserved.or(record.preserved.map(|it| it.path));
     Answer::new(
         text,
-        &json!({ "from": record.source.to_string(), "replaced": record.replaced }),
+        &json!({ "from": record.source.to_string(), "replaced": record.replaced, "preserved": preserved }),
     )
 }

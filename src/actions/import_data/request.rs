@@ -17,9 +17,9 @@ const SENTINELS_MAX: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Origin {
     Server(Source),
-    /// A snapshot on this unit.
+    /// A file or folder on this unit.
     File(PathBuf),
-    /// A snapshot in the bucket of the store.
+    /// The same in the bucket of the store.
     Object(String),
 }
 
@@ -50,7 +50,7 @@ fn text<'a>(parameters: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     value.filter(|value| !value.is_empty())
 }
 
-fn is(parameters: &Map<String, Value>, name: &str) -> bool {
+pub(super) fn is(parameters: &Map<String, Value>, name: &str) -> bool {
     parameters.get(name) == Some(&Value::Bool(true))
 }
 
@@ -65,8 +65,7 @@ impl ImportRequest {
             [None, None, Some(object)] => Origin::Object(object.trim_matches('/').to_owned()),
             [None, None, None] => {
                 return Err(
-                    "parameter `host` is missing; for a snapshot, give `file` or `object`"
-                        .to_owned(),
+                    "parameter `host` is missing; for a file, give `file` or `object`".to_owned(),
                 );
             }
             _ => {
@@ -88,7 +87,7 @@ impl ImportRequest {
             .find(|name| is(parameters, name) || text(parameters, name).is_some());
         if let (Some(name), Origin::File(_) | Origin::Object(_)) = (given, &origin) {
             return Err(format!(
-                "parameter `{name}` is for a server, not for a snapshot"
+                "parameter `{name}` is for a server, not for a file"
             ));
         }
         Ok(Self {

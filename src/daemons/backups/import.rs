@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -18,20 +18,27 @@ use crate::{
     data::{
         backup_files::File as _,
         import_files::{ImportState, SourceLogin},
+        preserve,
         shut_out::{confirm, streaming_replicas},
     },
     unit::{
         backoff::Backoff,
         connections::server_client,
-        limits::{BACKUP_POLL, IMPORT_COPIES_MAX, IMPORT_LOOK_PERIOD, IMPORT_RETRY_MAX},
+        limits::{
+            BACKUP_POLL, IMPORT_COPIES_MAX, IMPORT_LOOK_PERIOD, IMPORT_PRESERVE_PAUSE,
+            IMPORT_RETRY_MAX,
+        },
         watch_file::WatchFile,
     },
 };
+use planner::numbers::imports::source_lost_data;
 use valkey::{
     Credentials, Network, Role, ServerClient,
-    import::{DataClient, ImportError, InPlace, Move, Phase, Progress, Reached, Secret},
+    import::{DataClient, ImportError, InPlace, Move, Phase, Preserved, Progress, Reached, Secret},
+    limits::IMPORT_REPORT_PERIOD,
+    rdb::RdbError,
 };
-use workload::Workload;
+use workload::{Workload, machine};
 
 use super::service::text_of;
 
@@ -115,10 +122,13 @@ async fn attempt(
     if info.role != Role::Primary || info.loading.is_some() {
         return Ok(None);
     }
-    match server.current_move().await?.map(|it| it.phase) {
-        None => return Ok(None),
-        Some(Phase::Failed(why)) => return Ok(Some(why)),
-        Some(_) => {}
+    let Some(record) = server.current_move().await? else {
+        return Ok(None);
+    };
+    if let (Phase::Failed(why), _) | (Phase::Following(_), Some(why)) =
+        (record.phase, record.halted)
+    {
+        return Ok(Some(why));
     }
     let target = DataClient::of_server(&server);
     let Some(claim) = InPlace::take_over(&target).await? else {
@@ -131,11 +141,22 @@ async fn attempt(
         match record.phase {
             // The action that began it was interrupted.
             Phase::Closing => claim.end_move(&record).await?,
-            Phase::Completing => finish(&claim, &server, &record).await?,
+            Phase::Completing => {
+                let show = async |percent| report.change(|it| it.released_percent = Some(percent));
+                finish(&claim, &server, &record, show).await?;
+            }
             // The next hook brings the right login.
             Phase::Copying | Phase::Following(_) if login.uri != record.secret => {}
             Phase::Copying | Phase::Following(_) => {
-                follow(&claim, &record, &login.secret, report).await?;
+                let follower = Follower {
+                    workload,
+                    unit: &file.unit,
+                    target: &target,
+                    claim: &claim,
+                    secret: &login.secret,
+                    report,
+                };
+                Box::pin(follower.run(record.clone())).await?;
             }
             Phase::Failed(_) => {}
         }
@@ -144,58 +165,141 @@ async fn attempt(
     claim.holding(Box::pin(work)).await
 }
 
-/// Makes the data ready for clients, and lets them in once the replicas have it.
+/// Makes the data ready for clients, and lets them in once the replicas have it. If that takes long, `show` gets the
+/// percentage now and then.
 pub(crate) async fn finish(
     claim: &InPlace<'_>,
     primary: &ServerClient,
     record: &Move,
+    show: impl AsyncFn(u64),
 ) -> anyhow::Result<()> {
     let record = Move {
         phase: Phase::Completing,
         ..record.clone()
     };
-    let replicas = streaming_replicas(primary).await?;
-    claim.complete_move(&record).await?;
-    confirm(&DataClient::of_server(primary), replicas).await?;
+    let target = DataClient::of_server(primary);
+    let (replicas, keys) = (
+        streaming_replicas(primary).await?,
+        target.content().await?.total(),
+    );
+    let done = Cell::new(0);
+    let showing = async {
+        loop {
+            sleep(IMPORT_REPORT_PERIOD).await;
+            show((done.get() * 100 / keys.max(1)).min(99)).await;
+        }
+    };
+    tokio::select! {
+        completed = claim.complete_move_counting(&record, &done) => completed?,
+        () = showing => {}
+    }
+    confirm(&target, replicas).await?;
     claim.end_move(&record).await?;
     info!(source = %record.source, "Completed the import");
     Ok(())
 }
 
-/// Follows the source. Ends without an error only if the import has failed for good, and the record says so.
-async fn follow(
-    claim: &InPlace<'_>,
-    record: &Move,
-    secret: &Secret,
-    report: &Report,
-) -> anyhow::Result<()> {
-    let source = record.source.reach(secret).await?;
-    info!(source = %source.endpoint, phase = ?record.phase, "Following the source of the import");
-    let Err(error) = tokio::select! {
-        ended = Box::pin(claim.follow(&source, record.clone(), &report.progress)) => ended,
-        Err(error) = Box::pin(measure(record, secret, &source, report)) => return Err(error),
-    };
-    let (is_lasting, was_copying) = (
-        error.is_lasting(),
-        matches!(report.progress.get(), Progress::Copied(_)),
+/// One attempt to follow the source.
+struct Follower<'a> {
+    workload: &'a Workload,
+    unit: &'a str,
+    target: &'a DataClient,
+    claim: &'a InPlace<'a>,
+    secret: &'a Secret,
+    report: &'a Report,
+}
+
+impl Follower<'_> {
+    /// Ends without an error if the record has changed: the import has stopped for good, or its copy is preserved.
+    async fn run(&self, record: Move) -> anyhow::Result<()> {
+        let source = record.source.reach(self.secret).await?;
+        // The source may lose its data between the check for the last copy and the end of the next one.
+        if let Some(last) = record
+            .preserved
+            .as_ref()
+            .filter(|_| !record.needs_preserving())
+            && let Some(why) = lost_data(&source, last).await?
+        {
+            return self.stop(record, why).await;
+        }
+        info!(source = %source.endpoint, phase = ?record.phase, "Following the source of the import");
+        let progress = &self.report.progress;
+        let Err(error) = tokio::select! {
+            ended = Box::pin(self.claim.follow(&source, record.clone(), progress)) => ended,
+            Err(error) = Box::pin(measure(&record, self.secret, &source, self.report)) => return Err(error),
+        };
+        let was_copying = matches!(progress.get(), Progress::Copied(_));
+        let is_lasting = error.is_lasting();
+        let error = match error {
+            ImportError::CopyNeeded => return self.preserve(record, &source).await,
+            ImportError::Link(_) | ImportError::Snapshot(RdbError::Source(_)) if was_copying => {
+                anyhow::Error::new(error).context(
+                    "the copy broke off; if that recurs, raise `client-output-buffer-limit` for replicas on the source",
+                )
+            }
+            _ => error.into(),
+        };
+        ensure!(is_lasting || was_copying, error);
+        match self.claim.current_move().await {
+            // Each copy costs the source a snapshot.
+            Ok(Some(current)) if is_lasting || current.copies >= IMPORT_COPIES_MAX => {
+                self.stop(current, text_of(&error)).await
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Notes that the import cannot go on. A complete copy stays.
+    async fn stop(&self, mut record: Move, why: String) -> anyhow::Result<()> {
+        warn!(why, "The import has stopped");
+        if record.is_complete() {
+            record.halted = Some(why);
+        } else {
+            record.phase = Phase::Failed(why);
+        }
+        Ok(self.claim.record(&record).await?)
+    }
+
+    /// Preserves the copy so that a new one may replace it, unless the source has lost its data.
+    async fn preserve(&self, mut record: Move, source: &Reached) -> anyhow::Result<()> {
+        let mut copy = Preserved {
+            path: String::new(),
+            unit: self.unit.to_owned(),
+            keys: self.target.content().await?.total(),
+            position: record
+                .position()
+                .context("there is no copy to preserve")?
+                .clone(),
+        };
+        if let Some(why) = lost_data(source, &copy).await? {
+            return self.stop(record, why).await;
+        }
+        copy.path = match preserve::moved_copy(self.workload, self.target, &record).await {
+            Ok(path) => path,
+            Err(error) => {
+                let error = error.context("cannot preserve the copy before it is made again");
+                self.report.change(|it| it.trouble = Some(text_of(&error)));
+                sleep(IMPORT_PRESERVE_PAUSE).await;
+                return Err(error);
+            }
+        };
+        record.preserved = Some(copy);
+        Ok(self.claim.record(&record).await?)
+    }
+}
+
+/// Returns why the source may not replace a complete copy, if it may not.
+async fn lost_data(source: &Reached, copy: &Preserved) -> anyhow::Result<Option<String>> {
+    let (endpoint, theirs) = (&source.endpoint, source.client.content().await?);
+    ensure!(
+        !theirs.incomplete,
+        "{endpoint} does not have all of its data yet"
     );
-    let error = match error {
-    ImportError::Link(_) if was_copying => anyhow::Error::new(error).context(
-        "the copy broke off; if that recurs, raise `client-output-buffer-limit` for replicas on the source"),
-    _ => error.into(),
-};
-    ensure!(is_lasting || was_copying, error);
-    let current = match claim.current_move().await {
-        // Each copy costs the source a snapshot.
-        Ok(Some(current)) if is_lasting || current.copies >= IMPORT_COPIES_MAX => current,
-        _ => return Err(error),
-    };
-    Ok(claim
-        .record(&Move {
-            phase: Phase::Failed(text_of(&error)),
-            ..current
-        })
-        .await?)
+    let is_same_history = source.client.standing().await?.history == copy.position.history;
+    let (there, here) = (theirs.total(), copy.keys);
+    Ok(source_lost_data(is_same_history, there, here).then(|| {
+        format!("{endpoint} has restarted or was replaced, and has {there} keys instead of {here}")
+    }))
 }
 
 /// Measures progress and lag. Ends when the source's Sentinels name another primary.
@@ -217,6 +321,7 @@ async fn measure(
             );
         }
         // The link does not depend on this connection, which the source may close.
+        let asked_at = machine::now();
         let standing = client.as_ref().unwrap_or(&source.client).standing().await;
         if standing.is_err() {
             client = record.source.reach(secret).await.ok().map(|it| it.client);
@@ -235,7 +340,10 @@ async fn measure(
             (Progress::Applied(applied), Ok(standing)) => {
                 awaited = awaited.filter(|it| it.0 > applied);
                 let lag = awaited.map_or(Duration::ZERO, |it| it.1.elapsed());
-                awaited.get_or_insert((standing.offset, Instant::now()));
+                if awaited.is_none() {
+                    awaited = Some((standing.offset, Instant::now()));
+                    source.was_at(standing.clone(), asked_at.as_millisecond());
+                }
                 let lag_bytes = Some(standing.offset.saturating_sub(applied));
                 report.change(|it| {
                     *it = ImportState {

@@ -27,8 +27,11 @@ use crate::{
 };
 use backup::{Catalog, Occasion, Store, StoreError};
 use valkey::Network;
-use valkey::{Credentials, Role, ServerClient, ServerInfo};
-use workload::{Layout, Service, Workload, machine::now};
+use valkey::{Credentials, Role, ServerClient, ServerInfo, import::limit_values_to};
+use workload::{
+    Layout, Service, Workload,
+    machine::{now, own_memory_bytes},
+};
 
 use super::{chores, create, drill, import, in_place, restore, shipping};
 
@@ -64,6 +67,9 @@ pub async fn run(file: &Path) -> anyhow::Result<()> {
 async fn serve(path: &Path) -> anyhow::Result<()> {
     // Fails if the priority is lower already.
     let _ = rustix::process::setpriority_process(None, BACKUP_NICENESS);
+    if let Some(bytes) = own_memory_bytes() {
+        limit_values_to(bytes);
+    }
     let mut terminated = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let file = WatchFile::read(path).await?;
 

@@ -1,7 +1,7 @@
 //! Shuts the clients of the local server out while a restore in place or an import changes its data, and lifts `maxmemory` so that
-//! nothing is evicted.
+//! nothing is evicted. For a live move, it also sets `import-mode`, so that nothing expires.
 //!
-//! Both changes are only in the server's memory. The [`Closure`] is written before them and removed after them.
+//! These changes are only in the server's memory. The [`Closure`] is written before them and removed after them.
 
 use tracing::{debug, info};
 
@@ -12,11 +12,16 @@ use crate::{
 use valkey::{
     ServerClient,
     configuration::user_in,
-    import::access::{FLAG_USER, is_restoring, was_shut_out, with_access, with_rights_of},
+    import::{
+        access::{FLAG_USER, is_restoring, was_shut_out, with_access, with_rights_of},
+        has_import_mode,
+    },
 };
 use workload::{Backend as _, Workload};
 
 use super::local_server::{Answer, News};
+
+const IMPORT_MODE: &str = "import-mode";
 
 /// Follows the local server for as long as this future is polled.
 pub(super) async fn guard(workload: &Workload, mut news: News, waker: &Waker) {
@@ -69,8 +74,14 @@ async fn close(workload: &Workload, answer: &Answer, known: Option<Closure>) -> 
     if info.max_memory_bytes > 0 {
         closure.max_memory_bytes = info.max_memory_bytes;
     }
+    if let Ok(Some(record)) = client.current_move().await {
+        closure.import_mode |= record.import_mode.is_some() && has_import_mode(info.version);
+    }
     if known.as_ref() != Some(&closure) {
         closure.write(workload).await?;
+    }
+    if closure.import_mode {
+        set_import_mode(client, "yes").await?;
     }
     if !open.is_empty() || !is_restoring(&users) {
         let names: Vec<&str> = open.into_iter().map(user_in).collect();
@@ -86,6 +97,9 @@ async fn close(workload: &Workload, answer: &Answer, known: Option<Closure>) -> 
 /// Gives back what [`close`] took. What the closure lacks comes from the ACL file and from the next hook.
 async fn open(workload: &Workload, client: &ServerClient, closure: Closure) -> anyhow::Result<()> {
     let users = client.acl_list().await?;
+    if closure.import_mode || is_restoring(&users) {
+        set_import_mode(client, "no").await?;
+    }
     if is_restoring(&users) {
         if closure.max_memory_bytes > 0 {
             let limit = closure.max_memory_bytes.to_string();
@@ -103,4 +117,13 @@ async fn open(workload: &Workload, client: &ServerClient, closure: Closure) -> a
         info!("Clients have access again");
     }
     Closure::remove(workload).await
+}
+
+/// Sets `import-mode` if the server has it.
+async fn set_import_mode(client: &ServerClient, wanted: &str) -> anyhow::Result<()> {
+    let settings = client.config_get(&[IMPORT_MODE]).await?;
+    if settings.get(IMPORT_MODE).is_some_and(|it| it != wanted) {
+        client.config_set(&[(IMPORT_MODE, wanted)]).await?;
+    }
+    Ok(())
 }

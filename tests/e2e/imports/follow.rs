@@ -44,26 +44,42 @@ fn with_user(model: &Model) {
 
 #[test]
 fn a_move_goes_on_after_a_broken_link_and_a_switchover_and_loses_nothing() {
-    let model = Model::deployed(2);
-    with_user(&model);
+    move_through_interruptions(&Model::deployed(2));
+}
+
+#[test]
+fn the_newest_valkey_does_so_with_true_times() {
+    let model = Model::with_newest().with_units(2);
+    move_through_interruptions(&model);
+    for unit in model.units() {
+        let mode = run(
+            &mut model.server(unit.address).unwrap(),
+            "CONFIG GET import-mode",
+        );
+        assert_eq!(mode.field("import-mode").unwrap(), "no");
+    }
+}
+
+fn move_through_interruptions(model: &Model) {
+    with_user(model);
     model.settled(2, A_UNIT);
-    let source = Foreign::start(&model, &server_program(), 6390, "");
-    let old = &mut source.wire(&model);
+    let source = Foreign::start(model, &server_program(), 6390, "");
+    let old = &mut source.wire(model);
     write_large_values(old);
-    let mut writers = Writers::on_server(&model, source.address);
-    refused(&model, "complete-import", "no import follows");
-    done(&model, &source.import("follow=true"));
-    assert!(!is_open(&model));
+    let mut writers = Writers::on_server(model, source.address);
+    refused(model, "complete-import", "no import follows");
+    done(model, &source.import("follow=true"));
+    assert!(!is_open(model));
     refused(
-        &model,
+        model,
         &source.import("follow=true"),
         "an import follows its source",
     );
-    in_sync(&model, old);
-    refused(&model, "complete-import", "still accepts writes");
+    in_sync(model, old);
+    refused(model, "complete-import", "still accepts writes");
 
     // The key gets more time before its end, but both writes arrive after that.
-    let service = service_process(&model, &primary(&model)).unwrap();
+    let service = service_process(model, &primary(model)).unwrap();
     signal(service, Signal::STOP);
     run(
         old,
@@ -84,12 +100,12 @@ fn a_move_goes_on_after_a_broken_link_and_a_switchover_and_loses_nothing() {
         old,
         "PUBLISH __sentinel__:hello 10.9.9.9,26379,a,99,primary,10.9.9.9,6379,99; CLIENT KILL TYPE replica",
     );
-    in_sync(&model, old);
+    in_sync(model, old);
     kill(service);
-    in_sync(&model, old);
+    in_sync(model, old);
     model.switch_over(None);
-    in_sync(&model, old);
-    assert!(!is_open(&model));
+    in_sync(model, old);
+    assert!(!is_open(model));
     assert_eq!(info(old, "sync_full"), "1");
     assert_eq!(
         run(old, "SET waited 1; WAIT 1 500"),
@@ -97,22 +113,31 @@ fn a_move_goes_on_after_a_broken_link_and_a_switchover_and_loses_nothing() {
         "the import is no replica to rely on"
     );
 
-    writers.write_enough(&model);
-    writers.finish();
-    let completed = done(&model, "complete-import");
-    assert!(is_open(&model), "{completed}");
-    expect_same(&model, old);
+    // With `import-mode`, completing has nothing to do for each key.
     let expiry = "PEXPIRETIME saved";
-    assert_eq!(run(&mut here(&model), expiry), run(old, expiry));
+    let has_import_mode = !run(&mut here(model), "CONFIG GET import-mode")
+        .list()
+        .is_empty();
+    assert_eq!(
+        run(&mut here(model), expiry) == run(old, expiry),
+        has_import_mode
+    );
+
+    writers.write_enough(model);
+    writers.finish();
+    let completed = done(model, "complete-import");
+    assert!(is_open(model), "{completed}");
+    expect_same(model, old);
+    assert_eq!(run(&mut here(model), expiry), run(old, expiry));
     let settled = model.settled(2, A_UNIT);
     writers
-        .verify(&model, settled.primary.address)
+        .verify(model, settled.primary.address)
         .expect_nothing_lost();
     model.wait_until("no service is left", A_UNIT, || {
         let left = model
             .units()
             .iter()
-            .find_map(|unit| service_process(&model, &unit.name));
+            .find_map(|unit| service_process(model, &unit.name));
         left.map_or(Ok(()), |process| Err(format!("process {process}")))
     });
 }
@@ -125,7 +150,12 @@ fn a_move_that_differs_is_not_completed_and_cancelling_it_keeps_the_previous_dat
     let unit = model.settled(1, A_UNIT).primary;
     run(&mut here(&model), "SET ours 1; SELECT 7; RPUSH ours 1 2");
     let previous = content(&mut here(&model));
-    let mut source = Foreign::start(&model, &server_program(), 6390, "databases 32");
+    let mut source = Foreign::start(
+        &model,
+        &server_program(),
+        6390,
+        "databases 32\nenable-debug-command yes",
+    );
     let old = &mut source.wire(&model);
     run(old, "SELECT 3; SET only right");
     refused(&model, &source.import("follow=true"), "add replace=true");
@@ -148,6 +178,7 @@ fn a_move_that_differs_is_not_completed_and_cancelling_it_keeps_the_previous_dat
     refused(&model, "complete-import", "database 3 has 1 keys");
 
     // A source without its history makes the import start again.
+    run(old, "DEBUG CHANGE-REPL-ID; SAVE");
     source.process.kill();
     says(&model, &unit.name, &["trying again", "cannot reach"]);
     assert!(
@@ -155,9 +186,9 @@ fn a_move_that_differs_is_not_completed_and_cancelling_it_keeps_the_previous_dat
             .unwrap()
             .contains("\nvalkey_import_failing 1")
     );
-    source = Foreign::start(&model, &server_program(), 6390, "databases 32");
-    let old = &mut source.wire(&model);
-    run(old, "SET round 10");
+    let settings = format!("databases 32\ndir {}", source.file("").display());
+    let restarted = Foreign::start(&model, &server_program(), 6390, &settings);
+    let old = &mut restarted.wire(&model);
     in_sync(&model, old);
     says(&model, &unit.name, &["started again"]);
     run(old, "FLUSHALL; SET round 20");
@@ -168,12 +199,13 @@ fn a_move_that_differs_is_not_completed_and_cancelling_it_keeps_the_previous_dat
     let failed = says(
         &model,
         &unit.name,
-        &["run cancel-import", "raise option `databases` to 21"],
+        &["has stopped", "raise option `databases` to 21"],
     );
     assert_eq!(failed.workload, "blocked");
-    refused(&model, "complete-import", "the import failed");
+    refused(&model, "complete-import", "the import has stopped");
     let cancelled = done(&model, "cancel-import");
     assert!(is_open(&model) && content(&mut here(&model)).is_empty());
+    // Two copies have been preserved since, and have not pushed it out.
     assert_eq!(cancelled["replaced"], begun["replaced"]);
     done(
         &model,

@@ -39,7 +39,7 @@ fn a_damaged_file_is_refused_with_the_place_and_changes_nothing() {
         ),
         (&flipped, "its CRC is wrong".to_owned()),
         (
-            b"*1\r\n$4\r\nPING\r\n",
+            b"key,value\r\na,1\r\n",
             "does not begin with REDIS or VALKEY".to_owned(),
         ),
     ] {
@@ -55,6 +55,35 @@ fn a_damaged_file_is_refused_with_the_place_and_changes_nothing() {
     );
     assert_eq!(done(&model, &import)["keys"], 2);
     expect_same(&model, &mut source.wire(&model));
+}
+
+#[test]
+fn a_damaged_value_never_reaches_the_data() {
+    let model = Model::deployed(1);
+    model.settled(1, A_UNIT);
+    let source = Foreign::start(&model, &server_program(), 6390, "rdbchecksum no");
+    run(&mut source.wire(&model), "HSET odd field value; SAVE");
+    let mut bytes = fs::read(source.file("dump.rdb")).unwrap();
+    let at = bytes.windows(5).position(|it| it == b"field").unwrap();
+    // The entry now claims more bytes than its collection has.
+    bytes[at - 1] ^= 0x20;
+    fs::write(source.file("dump.rdb"), &bytes).unwrap();
+    // A client's value has no file around it: the type, the collection with its size, the format, and the checksum.
+    let mut payload = [&[16], &bytes[at - 8..at + 14], &[11, 0]].concat();
+    payload.extend(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, &payload).to_le_bytes());
+    let escaped: Vec<String> = payload.iter().map(|byte| format!("\\{byte}")).collect();
+    let script = format!(
+        "return redis.call('RESTORE', 'odd', 0, '{}')",
+        escaped.concat()
+    );
+    let reply = here(&model).call(&["EVAL", &script, "0"]).unwrap();
+    assert!(reply.to_string().contains("Bad data format"), "{reply}");
+    refused(
+        &model,
+        &format!("import-data file={}", source.file("dump.rdb").display()),
+        "refused RESTORE for the key `odd` (ERR Bad data format): the value is damaged",
+    );
+    assert!(content(&mut here(&model)).is_empty());
 }
 
 #[test]

@@ -11,9 +11,9 @@ use testkit::{
     writers::Writers,
 };
 
-use super::{done, here, in_sync, primary, refused, write_large_values};
+use super::{done, here, in_sync, primary, refused, rewrite_log, write_large_values};
 
-/// Follows a server while clients and `meanwhile` write, and then copies it and imports its file. `check` follows each.
+/// Follows a server while clients and `meanwhile` write, and then copies it and imports its files. `check` follows each.
 fn each_way(
     model: &Model,
     program: &Path,
@@ -21,10 +21,11 @@ fn each_way(
     check: impl Fn(&mut Wire, &str),
 ) {
     let unit = model.settled(1, A_UNIT).primary;
-    let source = Foreign::start(model, program, 6390, "");
+    let source = Foreign::start(model, program, 6390, "appendonly yes");
     let old = &mut source.wire(model);
     write_large_values(old);
     meanwhile(old, "copied");
+    rewrite_log(model, old);
     let mut writers = Writers::on_server(model, source.address);
     writers.write_enough(model);
     done(model, &source.import("follow=true"));
@@ -35,8 +36,13 @@ fn each_way(
     done(model, "complete-import");
     writers.verify(model, unit.address).expect_nothing_lost();
     run(old, "SAVE");
-    let file = format!("import-data file={}", source.file("dump.rdb").display());
-    for import in [None, Some(source.import("")), Some(file)] {
+    let files = ["dump.rdb", "appendonly.aof", "appendonlydir"].map(|it| source.file(it));
+    let files = files.iter().filter(|it| it.exists());
+    let files: Vec<_> = files
+        .map(|it| Some(format!("import-data file={}", it.display())))
+        .collect();
+    assert_eq!(files.len(), 2);
+    for import in [None, Some(source.import(""))].into_iter().chain(files) {
         if let Some(import) = import {
             run(&mut here(model), "FLUSHALL; FUNCTION FLUSH");
             assert!(done(model, &import)["functions"].is_null());
@@ -263,6 +269,6 @@ fn what_cannot_be_kept_is_named_with_its_key_and_nothing_changes() {
     says(
         &model,
         &primary(&model),
-        &["run cancel-import", "BITOP for the key `odd`"],
+        &["has stopped", "BITOP with DIFF for the key `odd`"],
     );
 }

@@ -1,4 +1,4 @@
-//! Decides whether an import that follows its source has all of its data.
+//! Decides whether a live move has all of its source's data, and whether a new copy may replace a complete one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,9 +55,35 @@ impl Comparison {
     }
 }
 
+/// Returns whether a source seems to have lost its data, so that only a person may replace the copy with what it has now.
+///
+/// Within one history, the source's clients have deleted what is missing. A restart begins another history, with or
+/// without the data.
+#[must_use]
+pub const fn source_lost_data(is_same_history: bool, keys_there: u64, keys_of_copy: u64) -> bool {
+    !is_same_history && keys_there.saturating_mul(2) < keys_of_copy
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_history_with_less_than_half_of_the_keys_needs_a_person() {
+        for (is_same_history, there, here, expected) in [
+            (false, 0, 1, true),
+            (false, 49, 100, true),
+            (false, 50, 100, false),
+            (false, 0, 0, false),
+            (true, 0, 100, false),
+        ] {
+            assert_eq!(
+                source_lost_data(is_same_history, there, here),
+                expected,
+                "{there} {here}"
+            );
+        }
+    }
 
     #[test]
     fn only_expiry_on_the_source_excuses_a_difference() {

@@ -37,7 +37,7 @@ pub use server::{
     AFTER_SYNC, PeerTls, SERVE_STALE, ServerSettings, StartFrom, TLS_REPLICATION, databases_in,
     replica_buffer_bytes, tls_settings, without_tls,
 };
-pub(crate) use server::{BUFFER_LIMIT, buffer_limits};
+pub(crate) use server::{BUFFER_LIMIT, SANITIZE, buffer_limits};
 pub(crate) use users::without_default;
 pub use users::{
     DEFAULT_USER, added_users, for_replay, has_role_rights, hashes_in, names_role_right,

@@ -16,6 +16,9 @@ pub const TLS_REPLICATION: &str = "tls-replication";
 /// The setting with which a replica answers clients while it is not in sync. It is off only with [`StartFrom::Nothing`].
 pub const SERVE_STALE: &str = "replica-serve-stale-data";
 
+/// The setting with which a server looks into each value that it gets by `RESTORE`.
+pub(crate) const SANITIZE: &str = "sanitize-dump-payload";
+
 /// The setting with the limits for each class of clients. The charm sets only that for replicas.
 pub(crate) const BUFFER_LIMIT: &str = "client-output-buffer-limit";
 
@@ -291,6 +294,9 @@ impl ServerSettings {
         lines.add("aof-load-truncated", "yes");
         lines.add("aof-use-rdb-preamble", "yes");
         lines.add("rdbchecksum", "yes");
+        // Otherwise `RESTORE` takes a damaged collection, which ends the server when it is read. Versions that always
+        // check ignore the line.
+        lines.add(SANITIZE, "clients");
         // The check of all memory takes minutes, in which a crashed server is not started again.
         lines.add("crash-memcheck-enabled", "no");
     }

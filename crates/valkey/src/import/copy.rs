@@ -8,8 +8,9 @@ use crate::limits::{
     IMPORT_ANSWER_BYTES_MAX, IMPORT_BATCH_BYTES, IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX,
     IMPORT_REPORT_PERIOD,
 };
-use crate::rdb::{RdbError, Reader, Summary, functions_of};
+use crate::rdb::{RdbError, Reader, Summary, functions_of, key_name};
 
+use super::memory::{too_large, value_bytes_max};
 use super::staging::Staging;
 use super::target::memory_limit;
 use super::{
@@ -21,7 +22,7 @@ pub struct Import<'a, Source = DataClient> {
     source: &'a Source,
     /// The databases of the source server that have data.
     databases: Vec<u64>,
-    staging: Staging<'a>,
+    pub(super) staging: Staging<'a>,
 }
 
 impl<'a> Import<'a> {
@@ -117,8 +118,37 @@ impl<'a> Import<'a> {
         self.staging.keys().await
     }
 
-    /// Copies some keys. Returns their number and size in bytes.
+    /// Copies some keys, large ones alone. Returns their number and size in bytes.
     async fn copy_keys(
+        &self,
+        loader: &mut Loader<'_>,
+        database: u64,
+        mut keys: &[&[u8]],
+    ) -> Result<(u64, u64), ImportError> {
+        let mut ask = pipe();
+        for key in keys {
+            ask.cmd("MEMORY").arg("USAGE").arg(*key);
+        }
+        // A source that refuses to tell the sizes gets one request for all keys.
+        let sizes = self
+            .source
+            .connection
+            .ask_each("MEMORY USAGE", &ask, IMPORT_CALL_LIMIT)
+            .await;
+        let sizes = sizes.map_err(ImportError::Source)?;
+        let sizes = sizes
+            .iter()
+            .map(|it| number_of(it).unwrap_or(0).unsigned_abs());
+        let (mut count, mut bytes) = (0, 0);
+        for length in group_lengths(sizes) {
+            let group = keys.split_off(..length).unwrap_or_default();
+            let copied = self.copy_group(loader, database, group).await?;
+            (count, bytes) = (count + copied.0, bytes + copied.1);
+        }
+        Ok((count, bytes))
+    }
+
+    async fn copy_group(
         &self,
         loader: &mut Loader<'_>,
         database: u64,
@@ -128,14 +158,24 @@ impl<'a> Import<'a> {
         for key in keys {
             read.cmd("PTTL").arg(*key).cmd("DUMP").arg(*key);
         }
-        self.source
-            .connection
-            .expect_long_answer(IMPORT_ANSWER_BYTES_MAX);
-        let values = self
-            .source
-            .connection
-            .ask_all("DUMP", &read, IMPORT_CALL_LIMIT);
-        let values = values.await.map_err(ImportError::Source)?;
+        let connection = &self.source.connection;
+        connection.expect_long_answer(value_bytes_max());
+        let values = connection.ask_all("DUMP", &read, IMPORT_CALL_LIMIT).await;
+        let values = values.map_err(|error| match keys {
+            [key, others @ ..] if error.to_string().contains("exceeds the limit") => {
+                let or = if others.is_empty() {
+                    ""
+                } else {
+                    " or one near it"
+                };
+                let what = too_large("a value");
+                unfit(RdbError::Unsupported(format!(
+                    "{what}, in {}{or}",
+                    key_name(database, key)
+                )))
+            }
+            _ => ImportError::Source(error),
+        })?;
         let (now_ms, mut some, mut bytes) = (expiry::now_ms(), 0, 0);
         let mut values = values.into_iter();
         for key in keys {
@@ -190,6 +230,7 @@ impl<'a> Import<'a, Summary> {
         databases: u64,
         memory_limit_bytes: u64,
     ) -> Result<Self, ImportError> {
+        content.check_sizes()?;
         let mut staging =
             Staging::beside(target, &content.keys, databases, memory_limit_bytes).await?;
         staging.begin().await?;
@@ -205,8 +246,8 @@ impl<'a> Import<'a, Summary> {
     /// # Errors
     ///
     /// Any [`ImportError`]. The application's data set has not changed then.
-    pub async fn copy_snapshot(&self, snapshot: Reader<'_>) -> Result<u64, ImportError> {
-        restore::copy(&self.staging, self.source, snapshot).await?;
+    pub async fn copy_snapshot(&self, mut snapshot: Reader<'_>) -> Result<u64, ImportError> {
+        restore::copy(&self.staging, self.source, &mut snapshot).await?;
         self.staging.keys().await
     }
 
@@ -294,6 +335,22 @@ fn next_count(keys: u64, bytes: u64) -> u64 {
     (IMPORT_BATCH_BYTES / each).clamp(1, IMPORT_KEYS_MAX)
 }
 
+/// Cuts keys of these sizes into groups that are no larger than a batch, or have one key. Returns their lengths.
+fn group_lengths(sizes: impl Iterator<Item = u64>) -> Vec<usize> {
+    let (mut lengths, mut bytes) = (Vec::new(), 0_u64);
+    for size in sizes {
+        bytes = bytes.saturating_add(size);
+        match lengths.last_mut() {
+            Some(length) if bytes <= IMPORT_BATCH_BYTES => *length += 1,
+            _ => {
+                lengths.push(1);
+                bytes = size;
+            }
+        }
+    }
+    lengths
+}
+
 /// Words the error of a single value, which is no snapshot.
 pub(super) fn unfit(error: RdbError) -> ImportError {
     match error {
@@ -324,5 +381,7 @@ mod tests {
         ] {
             assert_eq!(next_count(keys, bytes), expected, "{keys} {bytes}");
         }
+        let sizes = [1, 1, 9 * IMPORT_BATCH_BYTES, 1, 0, 1];
+        assert_eq!(group_lengths(sizes.into_iter()), [2, 1, 3]);
     }
 }

@@ -3,26 +3,30 @@
 //! `REPLICAOF` would not do: it passes on the messages of the source's Sentinels, and ours would call the primary down.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::io;
 
 use futures::stream;
-use redis::{Pipeline, cmd, pipe};
+use redis::{Pipeline, pipe};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::copy::unfit;
-use super::loader::{self, Loader, expires_fields, lacks_database, needs_valkey_9};
-use super::moves::{around_own_keys, emptying};
+use super::expiry::{self, Times, has_import_mode};
+use super::loader::Loader;
+use super::memory::value_bytes_max;
+use super::moves::emptying;
+use super::replay::{Place, Replay};
 use super::staging::Staging;
-use super::translate::{Refusal, Terms, is_internal, number, upper};
-use super::{DataClient, ImportError, InPlace, Move, PARTIAL, Phase, Position, Reached, expiry};
-use crate::connection::{list_of, text_of, word_of};
+use super::translate::is_internal;
+use super::{DataClient, ImportError, InPlace, Move, PARTIAL, Phase, Position, Reached};
+use crate::commands::{Command, Unreadable};
+use crate::connection::word_of;
 use crate::limits::{
-    FOLLOW_ACK_PERIOD, FOLLOW_GATHER_PAUSE, IMPORT_ANSWER_BYTES_MAX, IMPORT_KEYS_MAX,
-    RESTORE_BATCH_BYTES,
+    ARGUMENT_OVERHEAD_BYTES, FOLLOW_ACK_PERIOD, FOLLOW_GATHER_PAUSE, IMPORT_ANSWER_BYTES_MAX,
+    IMPORT_KEYS_MAX, RESTORE_BATCH_BYTES,
 };
-use crate::link::{ANY_FORMAT, Command, Link, NO_PORT};
-use crate::rdb::{Reader, functions_of, key_name};
+use crate::link::{ANY_FORMAT, Link, NO_PORT};
+use crate::rdb::Reader;
 
 /// How far the current attempt has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -77,20 +81,23 @@ impl InPlace<'_> {
     /// # Errors
     ///
     /// Only an error ends this. Unless that [is lasting](ImportError::is_lasting), the next call goes on.
+    /// [`ImportError::CopyNeeded`] comes before a complete copy would be replaced that [is not preserved](Move::preserved).
     pub async fn follow(
         &self,
         source: &Reached,
         mut record: Move,
         progress: &Cell<Progress>,
     ) -> Result<Infallible, ImportError> {
-        let known = match &record.phase {
-            Phase::Following(position) => Some(position.clone()),
-            _ => None,
-        };
+        let is_whole = self.stop_expiry(&mut record).await?;
+        let known = record.position().filter(|_| is_whole).cloned();
+        if known.is_none() && record.needs_preserving() {
+            return Err(ImportError::CopyNeeded);
+        }
         let arguments = known.as_ref().map_or_else(
             || "? -1".to_owned(),
             |it| format!("{} {}", it.history, it.offset + 1),
         );
+        let asked_at_ms = expiry::now_ms();
         let (mut link, answer) = request(source, &arguments).await?;
         let words: Vec<&str> = answer.split(' ').collect();
         let position = match (words.as_slice(), known) {
@@ -99,15 +106,40 @@ impl InPlace<'_> {
                 history: word_of(history),
                 ..known
             },
-            (["+FULLRESYNC", history, offset], _) => Position {
-                history: word_of(history),
-                offset: offset.parse().map_err(|_| refused(source, &answer))?,
-                database: self.copy_snapshot(&mut link, &mut record, progress).await?,
-            },
+            (["+FULLRESYNC", ..], _) if record.needs_preserving() => {
+                return Err(ImportError::CopyNeeded);
+            }
+            (["+FULLRESYNC", history, offset], _) => {
+                record.current_at_ms = Some(asked_at_ms);
+                Position {
+                    history: word_of(history),
+                    offset: offset.parse().map_err(|_| refused(source, &answer))?,
+                    database: self.copy_snapshot(&mut link, &mut record, progress).await?,
+                }
+            }
             _ => return Err(refused(source, &answer)),
         };
-        let mut follower = Follower::new(self.target(), record, position).await?;
+        let mut follower = Follower::new(self.target(), source, record, position).await?;
         follower.run(&mut link, progress).await
+    }
+
+    /// Makes sure that no key expires here from now on. Returns whether none has so far.
+    async fn stop_expiry(&self, record: &mut Move) -> Result<bool, ImportError> {
+        let (target, Some(expired)) = (self.target(), &mut record.import_mode) else {
+            return Ok(true);
+        };
+        if !has_import_mode(target.state().await?.0.version) {
+            record.import_mode = None;
+            return Ok(false);
+        }
+        if !target.see_expired().await? {
+            return Err(ImportError::Access(
+                "the watcher has not set `import-mode` on the primary yet".to_owned(),
+            ));
+        }
+        // A server that restarts is without the setting for a moment.
+        let (run_id, now) = target.expired().await?;
+        Ok(expired.insert(run_id, now).unwrap_or(0) == now)
     }
 
     /// Replaces the data with the snapshot that the source sends. Returns the database of the writes after it.
@@ -136,7 +168,7 @@ impl InPlace<'_> {
                 Ok(chunk.map(|it| (it, (link, end))))
             },
         ));
-        snapshot.holds_expiry = true;
+        snapshot.times = record.times();
         let (mut loader, mut keys) = (Loader::new(&staging, false).await?, 0);
         while let Some(piece) = snapshot.next().await? {
             if !is_internal(&piece.key) {
@@ -158,39 +190,44 @@ impl InPlace<'_> {
     }
 }
 
+impl Move {
+    const fn times(&self) -> Times {
+        match self.import_mode {
+            Some(_) => Times::True,
+            None => Times::Held,
+        }
+    }
+}
+
 /// Gathers the source's writes into transactions.
 struct Follower<'a> {
     target: &'a DataClient,
+    source: &'a Reached,
     record: Move,
     /// The position after the gathered writes.
     position: Position,
     gathered: Pipeline,
-    /// Whether the source has begun a transaction and not ended it.
-    is_inside: bool,
-    /// The names of the primary's commands, in capitals.
-    commands: BTreeSet<String>,
-    expires_fields: bool,
+    /// The memory that they take.
+    gathered_bytes: usize,
+    replay: Replay,
 }
 
 impl<'a> Follower<'a> {
     async fn new(
         target: &'a DataClient,
+        source: &'a Reached,
         record: Move,
         position: Position,
     ) -> Result<Self, ImportError> {
-        let names = target
-            .connection
-            .ask("COMMAND LIST", cmd("COMMAND").arg("LIST"))
-            .await?;
-        let names = list_of(&names).iter().filter_map(text_of);
+        let place = Place::Own(record.databases);
         let mut follower = Self {
             target,
+            source,
+            replay: Replay::new(target, place, record.times(), position.database).await?,
             record,
             position,
             gathered: pipe(),
-            is_inside: false,
-            commands: names.map(|it| it.to_ascii_uppercase()).collect(),
-            expires_fields: expires_fields(target.state().await?.0.version),
+            gathered_bytes: 0,
         };
         follower.begin();
         follower.commit().await?;
@@ -198,7 +235,8 @@ impl<'a> Follower<'a> {
     }
 
     fn begin(&mut self) {
-        self.gathered.clear();
+        // A new one frees the memory of a large transaction.
+        (self.gathered, self.gathered_bytes) = (pipe(), 0);
         self.gathered
             .cmd("MULTI")
             .cmd("SELECT")
@@ -207,7 +245,12 @@ impl<'a> Follower<'a> {
 
     /// Writes what was gathered, together with the position after it.
     async fn commit(&mut self) -> Result<(), ImportError> {
+        self.position.database = self.replay.database;
+        self.record.has_field_expiry |= self.replay.has_field_expiry;
         self.record.phase = Phase::Following(self.position.clone());
+        if let Some(at_ms) = self.source.time_at(&self.position) {
+            self.record.current_at_ms = Some(at_ms);
+        }
         self.record.add_to(&mut self.gathered).cmd("EXEC");
         self.target
             .connection
@@ -232,20 +275,15 @@ impl<'a> Follower<'a> {
                 told_at = Some(Instant::now());
             }
             let mut is_full = false;
-            while !is_full && let Some((command, size)) = link.take_command()? {
-                self.gather(command).await?;
+            while !is_full && let Some((command, size)) = self.take(link)? {
+                self.gathered_bytes += size + command.len() * ARGUMENT_OVERHEAD_BYTES;
+                self.replay.add(&mut self.gathered, command).await?;
                 self.position.offset += size as u64;
-                let bytes = self.position.offset - applied;
-                if bytes > IMPORT_ANSWER_BYTES_MAX as u64 {
-                    return Err(ImportError::Unfit(
-                        "the source ran a transaction of more than 1 GiB".to_owned(),
-                    ));
-                }
-                is_full = !self.is_inside
-                    && (bytes >= RESTORE_BATCH_BYTES as u64
+                is_full = !self.replay.is_inside
+                    && (self.position.offset - applied >= RESTORE_BATCH_BYTES as u64
                         || self.gathered.len() as u64 >= IMPORT_KEYS_MAX);
             }
-            if self.is_inside || self.position.offset == applied {
+            if self.replay.is_inside || self.position.offset == applied {
                 timeout(FOLLOW_ACK_PERIOD, link.read())
                     .await
                     .unwrap_or(Ok(()))?;
@@ -265,98 +303,14 @@ impl<'a> Follower<'a> {
         }
     }
 
-    async fn gather(&mut self, command: Command) -> Result<(), ImportError> {
-        let (name, database) = (upper(&command[0]), self.position.database);
-        let key = command
-            .get(if name == "BITOP" { 2 } else { 1 })
-            .cloned()
-            .unwrap_or_default();
-        let unknown = || {
-            ImportError::Unfit(format!(
-                "the source ran {} for {}, in a form that Valkey does not have",
-                name.escape_debug(),
-                key_name(database, &key)
-            ))
-        };
-        let databases = self.record.databases;
-        let existing = |word: &[u8]| match number(word).and_then(|it| u64::try_from(it).ok()) {
-            Some(number) if number < databases => Ok(number),
-            other => Err(other.map_or_else(unknown, lacks_database)),
-        };
-        let terms = Terms {
-            now_ms: expiry::now_ms(),
-            expires_fields: self.expires_fields,
-        };
-        match (name.as_str(), &command[1..]) {
-            ("PING" | "REPLCONF", _) => {}
-            ("MULTI" | "EXEC", _) => self.is_inside = name == "MULTI",
-            ("SELECT", [number]) => {
-                self.position.database = existing(number)?;
-                self.gathered.cmd("SELECT").arg(self.position.database);
+    /// Returns the next command and its size, if all of it has arrived.
+    fn take(&self, link: &mut Link) -> Result<Option<(Command, usize)>, ImportError> {
+        let room = value_bytes_max().saturating_sub(self.gathered_bytes);
+        link.commands.take(room).map_err(|why| match why {
+            Unreadable::TooLarge(command) => self.replay.too_large(&command),
+            Unreadable::NoCommand => {
+                io::Error::other("the server sent something that is no command").into()
             }
-            ("FLUSHALL", _) => around_own_keys(&mut self.gathered, "empty", 0, databases - 1),
-            ("FLUSHDB", _) => around_own_keys(&mut self.gathered, "empty", database, database),
-            ("SWAPDB", [one, other]) => {
-                around_own_keys(&mut self.gathered, "swap", existing(one)?, existing(other)?);
-            }
-            ("FUNCTION", [verb, dump, policy @ ..]) if upper(verb) == "RESTORE" => {
-                self.gathered
-                    .cmd("FUNCTION")
-                    .arg("RESTORE")
-                    .arg(functions_of(dump));
-                self.gathered.arg(policy.first().map(AsRef::<[u8]>::as_ref));
-            }
-            ("RESTORE" | "RESTORE-ASKING", [key, time, dump, options @ ..])
-                if !is_internal(key) =>
-            {
-                let from = if options.iter().any(|it| upper(it) == "ABSTTL") {
-                    0
-                } else {
-                    terms.now_ms
-                };
-                let expiry = number(time)
-                    .filter(|it| *it > 0)
-                    .map(|it| it.saturating_add(from));
-                self.restore(Reader::of_dump(database, key, expiry, dump).map_err(unfit)?)
-                    .await?;
-            }
-            _ => {
-                let commands =
-                    terms
-                        .translate(&name, command)
-                        .map_err(|refusal| match refusal {
-                            Refusal::FieldExpiry => needs_valkey_9(database, &key),
-                            Refusal::Unknown => unknown(),
-                        })?;
-                for command in commands {
-                    let name = upper(&command[0]);
-                    if !self.commands.contains(&name) {
-                        return Err(unknown());
-                    }
-                    self.record.has_field_expiry |= name.starts_with('H')
-                        && command
-                            .iter()
-                            .take(3)
-                            .any(|it| it == "HPEXPIREAT" || it == "PXAT");
-                    self.gathered.cmd(&name);
-                    for argument in &command[1..] {
-                        self.gathered.arg(argument.as_ref());
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    async fn restore(&mut self, mut value: Reader<'_>) -> Result<(), ImportError> {
-        value.holds_expiry = true;
-        while let Some(piece) = value.next_of_dump().await.map_err(unfit)? {
-            if piece.has_field_expiry && !self.expires_fields {
-                return Err(needs_valkey_9(piece.database, &piece.key));
-            }
-            self.record.has_field_expiry |= piece.has_field_expiry;
-            loader::add(&mut self.gathered, &piece, true);
-        }
-        Ok(())
+        })
     }
 }

@@ -196,7 +196,7 @@ impl<'a> InPlace<'a> {
         functions.arg(content.functions()).arg("FLUSH");
         self.0.write(&functions).await?;
         match snapshot {
-            Some(snapshot) => copy(&staging, content, snapshot).await,
+            Some(mut snapshot) => copy(&staging, content, &mut snapshot).await,
             None => Ok(()),
         }
     }

@@ -129,12 +129,10 @@ impl<'s> Loader<'s> {
             return Ok(());
         }
         match (self.flush().await, new_type) {
-            (Err(error @ ImportError::Target(_)), Some(name)) if error.is_lasting() => {
-                Err(ImportError::Unfit(format!(
-                    "{} has the type `{name}` of a module: load that with option `server-settings` first, or delete such keys",
-                    key_name(piece.database, &piece.key)
-                )))
-            }
+            (Err(ImportError::Refused { .. }), Some(name)) => Err(ImportError::Unfit(format!(
+                "{} has the type `{name}` of a module: load that with option `server-settings` first, or delete such keys",
+                key_name(piece.database, &piece.key)
+            ))),
             (result, _) => result,
         }
     }

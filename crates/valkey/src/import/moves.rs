@@ -3,6 +3,9 @@
 //! The record is a key in database 0, and each transaction of followed writes also writes the position into it. So any
 //! server that becomes the primary knows exactly which of the source's writes it has, and goes on from there.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
 use redis::{Pipeline, cmd, pipe};
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +59,31 @@ pub struct Move {
     pub has_field_expiry: bool,
     /// How far it has come.
     pub phase: Phase,
+    /// Why it no longer follows. The copy stays complete up to its position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub halted: Option<String>,
+    /// The copy has every write that the source made before this time, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current_at_ms: Option<i64>,
+    /// The last complete copy that was preserved, because a new one had to replace it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preserved: Option<Preserved>,
+    /// With `import-mode` instead of held times: how many keys had expired on each server before, by its run id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import_mode: Option<BTreeMap<String, u64>>,
+}
+
+/// A complete copy on the storage of a unit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preserved {
+    /// Its directory.
+    pub path: String,
+    /// The unit that has it.
+    pub unit: String,
+    /// Its number of keys.
+    pub keys: u64,
+    /// How far it has the source's writes.
+    pub position: Position,
 }
 
 /// How far a [`Move`] has come. Clients are shut out in each phase.
@@ -70,7 +98,7 @@ pub enum Phase {
     Following(Position),
     /// The data is complete, and the source is no longer needed.
     Completing,
-    /// It cannot go on, for this reason.
+    /// The copy cannot be made, for this reason.
     Failed(String),
 }
 
@@ -86,6 +114,52 @@ pub struct Position {
 }
 
 impl Move {
+    /// Returns the record with which a live move begins.
+    #[must_use]
+    pub const fn new(
+        source: Source,
+        secret: Option<String>,
+        databases: u64,
+        memory_limit_bytes: u64,
+    ) -> Self {
+        Self {
+            source,
+            secret,
+            databases,
+            memory_limit_bytes,
+            replaced: None,
+            copies: 0,
+            has_field_expiry: false,
+            phase: Phase::Closing,
+            halted: None,
+            current_at_ms: None,
+            preserved: None,
+            import_mode: None,
+        }
+    }
+
+    /// Returns how far the copy has the source's writes, while it follows them.
+    #[must_use]
+    pub const fn position(&self) -> Option<&Position> {
+        match &self.phase {
+            Phase::Following(position) => Some(position),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the data is a complete copy, which may be the last one.
+    #[must_use]
+    pub const fn is_complete(&self) -> bool {
+        matches!(self.phase, Phase::Following(_) | Phase::Completing)
+    }
+
+    /// Returns whether the data is a complete copy that no storage has as it is.
+    #[must_use]
+    pub fn needs_preserving(&self) -> bool {
+        let preserved = self.preserved.as_ref().map(|it| &it.position);
+        self.is_complete() && (preserved.is_none() || preserved != self.position())
+    }
+
     fn text(&self) -> String {
         // Nothing in it can fail to serialize.
         serde_json::to_string(self).unwrap_or_default()
@@ -183,14 +257,26 @@ impl InPlace<'_> {
 
     /// Gives the keys their real expiry, and declares the data complete.
     pub async fn complete_move(&self, record: &Move) -> Result<(), ImportError> {
+        self.complete_move_counting(record, &Cell::default()).await
+    }
+
+    /// As [`Self::complete_move`]. If that has to go through the keys, `done` counts them roughly.
+    pub async fn complete_move_counting(
+        &self,
+        record: &Move,
+        done: &Cell<u64>,
+    ) -> Result<(), ImportError> {
         self.record(&Move {
             phase: Phase::Completing,
             ..record.clone()
         })
         .await?;
-        self.target()
-            .release_expiry(record.has_field_expiry)
-            .await?;
+        if record.import_mode.is_none() {
+            let target = self.target();
+            target
+                .release_expiry(record.has_field_expiry, |_| true, done)
+                .await?;
+        }
         self.complete().await
     }
 
@@ -210,5 +296,18 @@ impl InPlace<'_> {
 
     pub(super) const fn target(&self) -> &DataClient {
         self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_of_format_3_is_read_and_written_unchanged() {
+        let text = r#"{"source":{"hosts":["10.0.0.9"],"port":6379,"sentinel":null,"tls":false,"any_name":false},"secret":null,"databases":16,"memory_limit_bytes":9,"replaced":null,"copies":1,"has_field_expiry":false,"phase":{"following":{"history":"a","offset":7,"database":0}}}"#;
+        let record: Move = serde_json::from_str(text).unwrap();
+        assert!(record.needs_preserving() && record.import_mode.is_none());
+        assert_eq!(record.text(), text);
     }
 }

@@ -39,7 +39,7 @@ async fn batch(
 pub(super) async fn copy(
     staging: &Staging<'_>,
     content: &Summary,
-    mut snapshot: Reader<'_>,
+    snapshot: &mut Reader<'_>,
 ) -> Result<(), ImportError> {
     let mut loader = Loader::new(staging, false).await?;
     while let Some(piece) = snapshot.next().await? {
@@ -85,9 +85,9 @@ impl<'a> Restore<'a> {
     /// # Errors
     ///
     /// Any [`ImportError`].
-    pub async fn copy(&mut self, snapshot: Reader<'_>) -> Result<(), ImportError> {
+    pub async fn copy(&mut self, mut snapshot: Reader<'_>) -> Result<(), ImportError> {
         self.staging.begin().await?;
-        copy(&self.staging, self.content, snapshot).await
+        copy(&self.staging, self.content, &mut snapshot).await
     }
 
     /// Counts the keys of the copy. Those that have expired since the snapshot are not among them.

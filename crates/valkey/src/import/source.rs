@@ -1,12 +1,13 @@
 //! Finds the source server of an import and logs in to it.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 
 use redis::cmd;
 use serde::{Deserialize, Serialize};
 
-use super::{DataClient, ImportError};
+use super::{DataClient, ImportError, Position, Standing};
 use crate::connection::{Connection, Login, list_of, text_of};
 use crate::{Endpoint, ValkeyError, encryption};
 
@@ -46,6 +47,22 @@ pub struct Reached {
     /// A connection to it.
     pub client: DataClient,
     pub(super) login: Login,
+    /// Where it stood, and when.
+    sighting: RefCell<Option<(Standing, i64)>>,
+}
+
+impl Reached {
+    /// Notes that the server had come no further than this at this time, in milliseconds since 1970.
+    pub fn was_at(&self, standing: Standing, at_ms: i64) {
+        self.sighting.replace(Some((standing, at_ms)));
+    }
+
+    /// Returns a time up to which data at this position has all writes, if one is known.
+    pub(super) fn time_at(&self, position: &Position) -> Option<i64> {
+        let sighting = self.sighting.borrow();
+        let (seen, at_ms) = sighting.as_ref()?;
+        (position.history == seen.history && position.offset >= seen.offset).then_some(*at_ms)
+    }
 }
 
 impl fmt::Display for Source {
@@ -77,6 +94,7 @@ impl Source {
                 endpoint,
                 client,
                 login,
+                sighting: RefCell::default(),
             }),
             Err(error) => Err(self.with_advice(&error, "")),
         }

@@ -9,8 +9,8 @@ use super::{DataClient, DataFacts, ImportError, MARK, PARTIAL, facts::facts_in};
 use crate::connection::list_of;
 use crate::fields::Fields;
 use crate::limits::{
-    COPY_BATCHES_MIN, COPY_FREE_LIMIT, IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX, IMPORT_RETRY, LEASE_KEY,
-    RESTORE_BATCH_BYTES, RESTORE_REPLICA_WAIT,
+    COPY_BATCHES_MIN, COPY_FREE_LIMIT, IMPORT_ANSWER_BYTES_MAX, IMPORT_CALL_LIMIT, IMPORT_KEYS_MAX,
+    IMPORT_RETRY, LEASE_KEY, RESTORE_BATCH_BYTES, RESTORE_REPLICA_WAIT,
 };
 use crate::server::millis;
 use crate::{ServerInfo, ValkeyError};
@@ -34,6 +34,8 @@ pub(super) struct Staging<'a> {
 /// The commands of one transaction.
 pub(super) struct Batch {
     commands: Pipeline,
+    /// Number of the first commands, which renew the marks.
+    marking: usize,
     selected: Option<u64>,
     values: u64,
     /// Size of the values as they are sent, and without compression.
@@ -102,6 +104,7 @@ impl<'a> Staging<'a> {
             commands.cmd("SET").arg(key).arg(value).arg("GET");
         }
         Batch {
+            marking: commands.len() - 1,
             commands,
             selected: None,
             values: 0,
@@ -144,11 +147,13 @@ impl<'a> Staging<'a> {
             Some(_) => 0,
         };
         let info = self.check(more).await?;
+        // The commands of a file can have long replies.
+        self.target
+            .connection
+            .expect_long_answer(IMPORT_ANSWER_BYTES_MAX);
         let replies = self.target.write(batch.commands.cmd("EXEC")).await?;
-        if replies
-            .last()
-            .is_some_and(|it| list_of(it).contains(&Value::Nil))
-        {
+        let marks = replies.last().map(list_of).unwrap_or_default();
+        if marks.iter().take(batch.marking).any(|it| *it == Value::Nil) {
             return Err(FLUSHED);
         }
         self.target.await_replicas(&info).await

@@ -2,14 +2,60 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redis::{Pipeline, Value, cmd};
+use redis::{Arg, Pipeline, Value, cmd};
 use tokio::time::{Instant, sleep};
 
+use crate::configuration::SANITIZE;
+use crate::connection::{pairs_of, word_of};
 use crate::limits::{CLIENT_LIST_BYTES_MAX, IMPORT_CALL_LIMIT, IMPORT_PATIENCE, IMPORT_RETRY};
 use crate::rdb::Summary;
 use crate::{InternalUser, ValkeyError};
 
-use super::{DataClient, DataFacts, ImportError, MARK, UNDOER, WRITER, loader::expires_fields};
+use super::loader::{PIECE, expires_fields};
+use super::translate::{key_of, upper};
+use super::{DataClient, DataFacts, ImportError, MARK, UNDOER, WRITER};
+
+/// What errors call a write that they cannot name.
+const WRITE: &str = "a write";
+
+/// Returns the error for the refusal of the command with the number `at`.
+fn refused(commands: &Pipeline, at: usize, error: ValkeyError) -> ImportError {
+    let reply = error.refusal().unwrap_or_default().to_owned();
+    if reply.contains("payload version") {
+        return ImportError::Newer;
+    }
+    let error = ImportError::Target(error);
+    let mut named = commands.cmd_iter().skip(at).map(|command| {
+        let mut words = command.args_iter().filter_map(|it| match it {
+            Arg::Simple(word) => Some(word),
+            _ => None,
+        });
+        let name = upper(words.next().unwrap_or_default());
+        let key = key_of(&name, words);
+        (name, key)
+    });
+    let Some((name, mut key)) = named.next().filter(|_| error.is_lasting()) else {
+        return error;
+    };
+    // The next command moves a piece to its key.
+    if key == Some(PIECE.as_bytes()) {
+        key = named
+            .next()
+            .and_then(|it| it.1)
+            .filter(|it| *it != PIECE.as_bytes());
+    }
+    let key = key.map(|it| word_of(&String::from_utf8_lossy(it)));
+    let key = key.map(|it| format!(" for the key `{}`", it.escape_debug()));
+    ImportError::Refused {
+        remedy: if name == "RESTORE" {
+            "the value is damaged; delete it on the source, or use another file"
+        } else {
+            "stop using that on the source, or import a snapshot or a plain copy"
+        },
+        command: name + &key.unwrap_or_default(),
+        reply,
+    }
+}
 
 impl DataClient {
     /// Writes to the primary. Retries while the primary refuses writes, so a write outside of a transaction may run
@@ -17,22 +63,33 @@ impl DataClient {
     pub(super) async fn write(&self, write: &Pipeline) -> Result<Vec<Value>, ImportError> {
         let begun = Instant::now();
         loop {
-            let written = self.connection.ask_all("RESTORE", write, IMPORT_CALL_LIMIT);
-            match written.await {
-                Ok(replies) => return Ok(replies),
-                Err(error) if is_fenced(&error) && begun.elapsed() < IMPORT_PATIENCE => {
+            let replies = self
+                .connection
+                .ask_each(WRITE, write, IMPORT_CALL_LIMIT)
+                .await?;
+            match self.connection.first_refusal(WRITE, &replies) {
+                None => return Ok(replies),
+                Some((_, error)) if is_fenced(&error) && begun.elapsed() < IMPORT_PATIENCE => {
                     sleep(IMPORT_RETRY).await;
                 }
-                Err(error)
-                    if error
-                        .refusal()
-                        .is_some_and(|text| text.contains("payload version")) =>
-                {
-                    return Err(ImportError::Newer);
-                }
-                Err(error) => return Err(ImportError::Target(error)),
+                Some((at, error)) => return Err(refused(write, at, error)),
             }
         }
+    }
+
+    /// Makes a server that was started by an earlier release check the values that it gets.
+    async fn check_values(&self) -> Result<(), ValkeyError> {
+        let get = cmd("CONFIG").arg("GET").arg(SANITIZE).to_owned();
+        let setting = pairs_of(&self.connection.ask("CONFIG GET", &get).await?);
+        if setting.iter().any(|(_, value)| value == "no") {
+            let set = cmd("CONFIG")
+                .arg("SET")
+                .arg(SANITIZE)
+                .arg("clients")
+                .to_owned();
+            self.connection.ask("CONFIG SET", &set).await?;
+        }
+        Ok(())
     }
 
     /// Excludes other imports and restores for as long as this connection exists. Unlike a lease, that cannot end while
@@ -57,7 +114,7 @@ impl DataClient {
         self.connection
             .ask("CLIENT NO-EVICT", cmd("CLIENT").arg("NO-EVICT").arg("on"))
             .await?;
-        Ok(())
+        Ok(self.check_values().await?)
     }
 
     /// Claims a primary whose data is complete, and deletes what interrupted copies have left.
@@ -110,16 +167,16 @@ impl DataClient {
             .collect())
     }
 
-    /// Checks that the server's version has every type of a snapshot.
+    /// Checks that the server's version has every type of a snapshot, and that each value can pass through this process.
     ///
     /// # Errors
     ///
-    /// [`ImportError::Newer`] if not, [`ImportError::Target`] if a command fails.
+    /// [`ImportError::Newer`] or [`ImportError::Unfit`] if not, [`ImportError::Target`] if a command fails.
     pub async fn check_format(&self, content: &Summary) -> Result<(), ImportError> {
         if content.has_field_expiry && !expires_fields(self.state().await?.0.version) {
             return Err(ImportError::Newer);
         }
-        Ok(())
+        content.check_sizes()
     }
 
     /// Lists the connections of the charm, or all others.

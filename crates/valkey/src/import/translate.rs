@@ -1,12 +1,13 @@
 //! Rewrites the commands that a source sends to its replicas into those that have the same effect here.
 //!
-//! A source sends only what has succeeded. So conditions are left out, and with them those that only Redis has.
+//! A source sends only what has succeeded. So conditions on a whole command are left out, and with them those that only
+//! Redis has. The test `differential` compares the result with a replica of the source.
 
 use bytes::Bytes;
 
-use super::expiry::held;
+use super::expiry::Times;
+use crate::commands::Command;
 use crate::limits::CHARM_KEYS;
-use crate::link::Command;
 
 /// Beginning of the key with which Canonical's charm locks the removal of units.
 const OTHER_CHARM_KEY: &str = "scale_down_lock_";
@@ -21,6 +22,8 @@ pub(super) fn is_internal(key: &[u8]) -> bool {
 pub(super) enum Refusal {
     /// It gives fields an expiry, which this server lacks.
     FieldExpiry,
+    /// It has this option, which this server lacks.
+    Option(&'static str),
     /// Valkey has nothing like it.
     Unknown,
 }
@@ -30,7 +33,50 @@ pub(super) enum Refusal {
 pub(super) struct Terms {
     /// The time from which a duration counts. It is later than on the source, so nothing expires early.
     pub now_ms: i64,
+    pub times: Times,
+    /// Whether this server is Valkey 9, which adds fields that expire and searches by polygon.
     pub expires_fields: bool,
+}
+
+/// Returns the key that a command changes, or the first one.
+pub(super) fn key_of<'a>(
+    name: &str,
+    mut arguments: impl Iterator<Item = &'a [u8]>,
+) -> Option<&'a [u8]> {
+    match name {
+        "FUNCTION" | "SELECT" | "SWAPDB" | "FLUSHDB" | "FLUSHALL" => None,
+        "BITOP" | "XGROUP" | "MSETEX" | "PFDEBUG" => arguments.nth(1),
+        "EVAL" | "EVALSHA" | "FCALL" => {
+            arguments.nth(1).filter(|keys| *keys != b"0")?;
+            arguments.next()
+        }
+        _ => arguments.next(),
+    }
+}
+
+/// Returns the option of a command that this server lacks, if it has one.
+fn lacking(name: &str, arguments: &[Bytes], is_valkey_9: bool) -> Option<&'static str> {
+    let is = |at: usize, word: &str| arguments.get(at).is_some_and(|it| upper(it) == word);
+    match name {
+        "BITOP" => ["DIFF", "DIFF1", "ANDOR", "ONE"]
+            .into_iter()
+            .find(|it| is(0, it)),
+        "ZUNIONSTORE" | "ZINTERSTORE" => {
+            let options = usize::try_from(number(arguments.get(1)?)?)
+                .ok()?
+                .saturating_add(2);
+            let mut places = options..arguments.len();
+            places
+                .any(|at| is(at, "COUNT"))
+                .then_some("AGGREGATE COUNT")
+        }
+        "GEOSEARCHSTORE" if !is_valkey_9 => {
+            let mut places = 2..arguments.len();
+            let found = places.any(|at| is(at, "BYPOLYGON") && !is(at - 1, "FROMMEMBER"));
+            found.then_some("BYPOLYGON")
+        }
+        _ => None,
+    }
 }
 
 pub(super) fn upper(word: &[u8]) -> String {
@@ -46,12 +92,12 @@ fn build(name: &'static str, parts: &[&[Bytes]]) -> Command {
 }
 
 impl Terms {
-    /// Returns the held time for an option such as `EX` and its value.
+    /// Returns the time for an option such as `EX` and its value.
     fn time(self, unit: &str, value: &[u8]) -> Option<Bytes> {
         let scale = if unit.starts_with('P') { 1 } else { 1000 };
         let from = if unit.ends_with("AT") { 0 } else { self.now_ms };
         let at = number(value)?.saturating_mul(scale).saturating_add(from);
-        Some(held(at).to_string().into())
+        Some(self.times.of(at).to_string().into())
     }
 
     /// Returns what remains of the options of `SET` and its relatives, and the arguments from `FIELDS` on.
@@ -78,15 +124,21 @@ impl Terms {
 
     /// Returns the commands that stand for one whose name is `name`.
     pub(super) fn translate(self, name: &str, command: Command) -> Result<Vec<Command>, Refusal> {
+        if let Some(option) = lacking(name, &command[1..], self.expires_fields) {
+            return Err(Refusal::Option(option));
+        }
         let translated = match (name, &command[1..]) {
             // Messages are no data, and those of Sentinels would mislead ours. Scripts arrive as their effects.
             ("PUBLISH" | "SPUBLISH" | "SCRIPT" | "XCFGSET" | "XIDMPRECORD", _) => Some(Vec::new()),
+            ("DEL" | "UNLINK", keys) if keys.iter().any(|it| is_internal(it)) => {
+                let keys = keys.chunks(1).filter(|it| !is_internal(&it[0]));
+                Some(keys.map(|key| build("UNLINK", &[key])).collect())
+            }
             (_, [key, ..]) if is_internal(key) => Some(Vec::new()),
             ("EVAL" | "EVALSHA" | "FCALL", _) => None,
-            ("BITOP", [operation, ..])
-                if !["AND", "OR", "XOR", "NOT"].contains(&upper(operation).as_str()) =>
-            {
-                None
+            ("DELEX" | "DELIFEQ", [_, ..]) => Some(vec![build("DEL", &[&command[1..2]])]),
+            ("HGETDEL", [_, _, _, fields @ ..]) => {
+                Some(vec![build("HDEL", &[&command[1..2], fields])])
             }
             ("SET", [_, _, _, ..])
             | (
@@ -96,7 +148,7 @@ impl Terms {
             ("HSETEX" | "HPERSIST" | "HEXPIRE" | "HPEXPIRE" | "HEXPIREAT" | "HPEXPIREAT", rest) => {
                 return self.of_fields(name, rest);
             }
-            ("XADD" | "XTRIM" | "XDELEX" | "XACKDEL", rest) => of_streams(name, rest),
+            ("XADD" | "XTRIM" | "XDELEX" | "XACKDEL", rest) => return of_streams(name, rest),
             _ => Some(vec![command]),
         };
         translated.ok_or(Refusal::Unknown)
@@ -146,10 +198,12 @@ impl Terms {
             },
             _ if !self.expires_fields => return Err(Refusal::FieldExpiry),
             _ => {
+                // Valkey sends the condition with all fields, also with those for which it did not hold.
                 let time = rest.first().and_then(|it| self.time(&name[1..], it));
-                let fields = rest.iter().position(|it| upper(it) == "FIELDS");
-                let (time, fields) = time.zip(fields).ok_or(Refusal::Unknown)?;
-                build("HPEXPIREAT", &[key, &[time], &rest[fields..]])
+                build(
+                    "HPEXPIREAT",
+                    &[key, &[time.ok_or(Refusal::Unknown)?], &rest[1..]],
+                )
             }
         };
         Ok(vec![command])
@@ -157,14 +211,26 @@ impl Terms {
 }
 
 /// Leaves out the options of Redis that change nothing. Those that depend on the consumers' groups cannot be repeated.
-fn of_streams(name: &str, arguments: &[Bytes]) -> Option<Vec<Command>> {
+fn of_streams(name: &str, arguments: &[Bytes]) -> Result<Vec<Command>, Refusal> {
+    let mut lacking = None;
+    let commands = without_options(name, arguments, &mut lacking);
+    commands.ok_or(lacking.map_or(Refusal::Unknown, Refusal::Option))
+}
+
+fn without_options(
+    name: &str,
+    arguments: &[Bytes],
+    lacking: &mut Option<&'static str>,
+) -> Option<Vec<Command>> {
     let (head, mut rest) = arguments.split_at_checked(if name == "XACKDEL" { 2 } else { 1 })?;
     let (mut kept, mut ids) = (Vec::new(), &[][..]);
-    while let Some(word) = rest.first() {
-        let (taken, is_kept) = match upper(word).as_str() {
-            "DELREF" | "ACKED" => return None,
+    while let Some(word) = rest.first().map(|it| upper(it)) {
+        *lacking = ["DELREF", "ACKED"].into_iter().find(|it| *it == word);
+        let (taken, is_kept) = match word.as_str() {
+            _ if lacking.is_some() => return None,
             "KEEPREF" => (1, false),
-            "IDMPAUTO" => (2, false),
+            // The source has replaced `~` and its bound by the exact result, for which a client may give no limit.
+            "IDMPAUTO" | "LIMIT" => (2, false),
             "IDMP" => (3, false),
             "IDS" => {
                 let count = usize::try_from(number(rest.get(1)?)?).ok()?;
@@ -173,7 +239,7 @@ fn of_streams(name: &str, arguments: &[Bytes]) -> Option<Vec<Command>> {
             }
             "NOMKSTREAM" => (1, true),
             "MAXLEN" | "MINID" if matches!(rest.get(1)?.as_ref(), b"=" | b"~") => (3, true),
-            "MAXLEN" | "MINID" | "LIMIT" => (2, true),
+            "MAXLEN" | "MINID" => (2, true),
             // The id of a new entry, and its fields.
             _ => (rest.len(), true),
         };
@@ -232,7 +298,7 @@ mod tests {
             (
                 "HPEXPIREAT h 7 NX FIELDS 1 a",
                 true,
-                "HPEXPIREAT h @7 FIELDS 1 a",
+                "HPEXPIREAT h @7 NX FIELDS 1 a",
             ),
             ("HPEXPIREAT h 7 FIELDS 1 a", false, "FieldExpiry"),
             (
@@ -247,9 +313,17 @@ mod tests {
                 false,
                 "XADD s MAXLEN = 1 1-1 ACKED b",
             ),
-            ("XTRIM s MINID 5 ACKED", false, "Unknown"),
+            ("XTRIM s MINID 5 ACKED", false, r#"Option("ACKED")"#),
+            (
+                "XADD s MAXLEN = 7 LIMIT 9 1-1 LIMIT b",
+                false,
+                "XADD s MAXLEN = 7 1-1 LIMIT b",
+            ),
+            ("HGETDEL h FIELDS 2 a b", false, "HDEL h a b"),
+            ("ZUNIONSTORE d 1 COUNT", false, "ZUNIONSTORE d 1 COUNT"),
+            ("DEL scale_down_lock_valkey a", false, "UNLINK a"),
             ("XDELEX s IDS 2 1-1 1-2 KEEPREF", false, "XDEL s 1-1 1-2"),
-            ("BITOP DIFF d a b", false, "Unknown"),
+            ("BITOP DIFF d a b", false, r#"Option("DIFF")"#),
             ("EVAL return 0", false, "Unknown"),
             ("PUBLISH __sentinel__:hello x", false, ""),
             ("DEL __valkey-operator__:closed", false, ""),
@@ -258,8 +332,10 @@ mod tests {
             let command: Command = sent.split(' ').map(Bytes::from).collect();
             let terms = Terms {
                 now_ms: 1000,
+                times: Times::Held,
                 expires_fields,
             };
+            let held = |at| Times::Held.of(at);
             let word = |word: &Bytes| match number(word) {
                 Some(at) if (held(1)..held(1) + 9000).contains(&at) => {
                     format!("@{}", at - held(1) + 1)

@@ -4,6 +4,7 @@ use bytes::{Buf as _, Bytes};
 use futures::TryStreamExt as _;
 
 use super::{COMPRESSED, RdbError, Read, Reader};
+use crate::import::memory::{too_large, value_bytes_max};
 use crate::limits::{RDB_KEY_BYTES_MAX, RDB_VALUE_BYTES_MAX};
 
 /// How a string is stored.
@@ -118,7 +119,9 @@ impl Reader<'_> {
 
     fn advance(&mut self, count: usize) -> Read<()> {
         if let Some(copy) = &mut self.copy {
-            fits((copy.len() + count) as u64)?;
+            if copy.len() + count > value_bytes_max() {
+                return Err(RdbError::Unsupported(too_large("a value")));
+            }
             copy.extend_from_slice(&self.chunk[..count]);
         }
         self.chunk.advance(count);

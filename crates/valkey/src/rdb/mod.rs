@@ -8,6 +8,7 @@
 
 mod input;
 mod listpack;
+mod log;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +19,12 @@ use crc_fast::{CrcAlgorithm::Crc64Redis, Digest};
 use futures::stream::{self, LocalBoxStream};
 use futures::{Stream, StreamExt as _};
 
-use crate::import::{MARK, PARTIAL, expiry::held};
+use crate::commands::Commands;
+use crate::import::memory::{too_large, value_bytes_max};
+use crate::import::{ImportError, MARK, MOVE, Move, PARTIAL, expiry::Times};
 use crate::limits::{CHARM_KEYS, RDB_DATABASES_MAX};
+
+pub(crate) use log::{Libraries, libraries_in, library_name};
 
 /// The first format that ends with a checksum.
 const FORMAT_CHECKSUM: u16 = 5;
@@ -69,6 +74,7 @@ const WRONG_CRC: RdbError = RdbError::Damaged("its CRC is wrong");
 
 /// What a snapshot contains. It is complete once the whole snapshot has been read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Summary {
     /// Version of the server that wrote it.
     pub version: Option<String>,
@@ -88,13 +94,32 @@ pub struct Summary {
     pub has_module_types: bool,
     /// Whether it was made in the middle of a restore in place, and so has only a part of the data.
     pub is_partial: bool,
+    /// Whether it has the complete copy of a live move, although it is partial by its keys. Its times may be held.
+    pub is_moved_copy: bool,
+    /// Whether it was written as the beginning of an append-only file.
+    pub begins_log: bool,
+    /// Whether that file has the later writes in other files.
+    pub is_log_part: bool,
     /// Size that it would have without compression, in bytes.
     pub plain_bytes: u64,
     /// The libraries of functions, as in the snapshot.
     functions: Vec<u8>,
+    /// Size of the largest piece in bytes, and the name of its key.
+    largest: (u64, String),
 }
 
 impl Summary {
+    /// Checks that each value can pass through this process.
+    pub(crate) fn check_sizes(&self) -> Result<(), ImportError> {
+        let (bytes, key) = &self.largest;
+        if *bytes > value_bytes_max() as u64 {
+            return Err(
+                RdbError::Unsupported(format!("{}, in {key}", too_large("a value"))).into(),
+            );
+        }
+        Ok(())
+    }
+
     /// Returns the argument for `FUNCTION RESTORE`.
     pub(crate) fn functions(&self) -> Vec<u8> {
         sealed(self.functions.clone(), FORMAT_COMMON)
@@ -174,8 +199,10 @@ pub struct Reader<'a> {
     /// Receives all bytes that are read, while a value is wanted.
     copy: Option<Vec<u8>>,
     wants_values: bool,
-    /// Whether times of expiry are [held](crate::import::expiry).
-    pub(crate) holds_expiry: bool,
+    pub(crate) times: Times,
+    /// The commands of an append-only file, if the bytes may be one.
+    log: Option<Commands>,
+    is_in_commands: bool,
     /// The database to which the writes after the snapshot go, unless they select one.
     pub(crate) stream_database: u64,
     last_key: Vec<u8>,
@@ -201,7 +228,9 @@ impl<'a> Reader<'a> {
             saved_bytes: 0,
             copy: None,
             wants_values: true,
-            holds_expiry: false,
+            times: Times::True,
+            log: None,
+            is_in_commands: false,
             stream_database: 0,
             last_key: Vec::new(),
             format: 0,
@@ -280,7 +309,7 @@ impl<'a> Reader<'a> {
                 Ok(Some(piece)) if piece.is_empty => self.forget_key(piece.database),
                 Ok(None) => return self.finish().await.map(|()| None),
                 // Damage can look like something new.
-                Err(error @ RdbError::Unsupported(_)) => {
+                Err(error @ RdbError::Unsupported(_)) if !self.summary.begins_log => {
                     return self.check_rest().await.and(Err(error));
                 }
                 other => return other,
@@ -294,8 +323,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Checks what follows the last value. A server ignores whatever comes after the checksum.
+    /// Checks what follows the last value. Commands belong to the data. A server ignores anything else after the checksum.
     async fn finish(&mut self) -> Read<()> {
+        // An append-only file need not have a snapshot.
+        if self.position() == 0 {
+            return Ok(());
+        }
         self.summary.plain_bytes = self.plain_position();
         self.summary
             .keys
@@ -309,8 +342,20 @@ impl<'a> Reader<'a> {
             _ => u64::from_le_bytes(self.array().await?),
         };
         let end = self.position();
+        if self.is_at_command().await? {
+            return match self.log {
+                _ if stored != 0 && stored != computed => Err(WRONG_CRC),
+                Some(_) => Ok(()),
+                None => Err(RdbError::Unsupported(
+                    "writes after its end, so it is an append-only file, which only import-data reads".to_owned(),
+                )),
+            };
+        }
         while self.fetch().await? {}
         match (stored, self.arrived - end) {
+            (_, 1..) if self.summary.begins_log => {
+                Err(RdbError::Damaged("no command follows its snapshot"))
+            }
             (0, more) if more == 0 || more == END_MARK_BYTES as u64 => Ok(()),
             // Nothing shows that this is the end, rather than damage that looks like it.
             (0, _) => Err(RdbError::Damaged("it goes on after its end")),
@@ -342,7 +387,10 @@ impl<'a> Reader<'a> {
     }
 
     async fn any_piece(&mut self) -> Read<Option<Piece>> {
-        if self.arrived == 0 {
+        if self.position() == 0 && self.unfinished.is_none() {
+            if self.log.is_some() && self.is_at_command().await? {
+                return Ok(None);
+            }
             let magic: [u8; 9] = self.array().await?;
             let digits = magic
                 .strip_prefix(b"REDIS")
@@ -358,13 +406,28 @@ impl<'a> Reader<'a> {
                 None => return Ok(None),
             },
         };
+        if piece.key == MOVE.as_bytes() && (piece.database, piece.kind) == (0, values::STRING) {
+            let record = serde_json::from_slice::<Move>(&self.text().await?);
+            self.summary.is_moved_copy = record.is_ok_and(|it| it.is_complete());
+            return Ok(Some(piece));
+        }
         self.with_value(piece).await.map(Some)
     }
 
     /// Completes a piece with its value, or the next part of that.
     async fn with_value(&mut self, mut piece: Piece) -> Read<Piece> {
-        let start = self.plain_position();
-        let payload = self.value(&mut piece).await?;
+        let (start, stored_start) = (self.plain_position(), self.position());
+        let payload = self.value(&mut piece).await.map_err(|error| match error {
+            RdbError::Unsupported(what) => RdbError::Unsupported(format!(
+                "{what}, in {}",
+                key_name(piece.database, &piece.key)
+            )),
+            other => other,
+        })?;
+        let stored = self.position() - stored_start;
+        if stored > self.summary.largest.0 {
+            self.summary.largest = (stored, key_name(piece.database, &piece.key));
+        }
         piece.plain_bytes = (self.plain_position() - start).saturating_add(piece.key.len() as u64);
         if piece.remaining > 0 {
             self.unfinished = Some(Piece {
@@ -378,9 +441,7 @@ impl<'a> Reader<'a> {
             FORMAT_COMMON
         };
         piece.payload = payload.map(|it| sealed(it, format)).unwrap_or_default();
-        if self.holds_expiry {
-            piece.expiry_ms = piece.expiry_ms.map(held);
-        }
+        piece.expiry_ms = piece.expiry_ms.map(|it| self.times.of(it));
         Ok(piece)
     }
 
@@ -452,6 +513,8 @@ impl<'a> Reader<'a> {
             b"ctime" => summary.created_s = value.parse().ok(),
             b"used-mem" => summary.memory_bytes = value.parse().ok(),
             b"repl-stream-db" => self.stream_database = value.parse().unwrap_or(0),
+            b"aof-preamble" => summary.begins_log = value == "1",
+            b"aof-base" => (summary.begins_log, summary.is_log_part) = (value == "1", value == "1"),
             b"repl-id" => summary.history = Some(value),
             b"repl-offset" => summary.offset = value.parse().ok(),
             _ => {}

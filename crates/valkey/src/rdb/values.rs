@@ -1,10 +1,9 @@
 //! Finds the end of a value, and rebuilds those whose encoding only Redis has.
 
 use super::{FORMAT_9, Piece, RdbError, Read, Reader, input::fits, listpack};
-use crate::import::expiry::held;
 use crate::limits::{RDB_PIECE_ELEMENTS, RESTORE_BATCH_BYTES};
 
-const STRING: u8 = 0;
+pub(super) const STRING: u8 = 0;
 const LIST: u8 = 1;
 const SORTED_SET_TEXT: u8 = 3;
 const HASH: u8 = 4;
@@ -46,7 +45,7 @@ fn put_length(bytes: &mut Vec<u8>, length: u64) {
     bytes.extend(length.to_be_bytes());
 }
 
-fn put_string(bytes: &mut Vec<u8>, text: &[u8]) {
+pub(super) fn put_string(bytes: &mut Vec<u8>, text: &[u8]) {
     put_length(bytes, text.len() as u64);
     bytes.extend(text);
 }
@@ -168,7 +167,7 @@ impl Reader<'_> {
         for (field, expiry) in fields {
             payload.extend(field);
             if piece.has_field_expiry {
-                let expiry = expiry.map(|at| if self.holds_expiry { held(at) } else { at });
+                let expiry = expiry.map(|at| self.times.of(at));
                 payload.extend(expiry.unwrap_or(-1).to_le_bytes());
             }
         }

@@ -1,0 +1,192 @@
+//! Opens the files of an import, on this unit's disk or in the store: one file, or those that a manifest lists.
+
+use std::{io, path::Path};
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use futures::{
+    StreamExt as _, TryStreamExt as _,
+    stream::{self, LocalBoxStream},
+};
+
+use crate::data::backup_files::{File as _, Settings};
+use backup::{Store, limits::PART_BYTES};
+use valkey::aof::Manifest;
+use workload::DataFile;
+
+use super::{Primary, request::Origin};
+
+const MANIFEST_END: &str = ".manifest";
+
+/// The name of the manifest, unless the server has another `appendfilename`.
+const USUAL_MANIFEST: &str = "appendonly.aof.manifest";
+
+/// How the names of the files end that a manifest lists.
+const PART_ENDS: [&str; 3] = [".base.rdb", ".base.aof", ".incr.aof"];
+
+/// Says what to do about a file that is only a part.
+pub(super) const ONLY_A_PART: &str = "is only a part of an append-only file: give the whole folder `appendonlydir`, with its manifest";
+
+/// Where the files are.
+enum Folder {
+    Disk(String),
+    Bucket(Store),
+}
+
+/// An open file.
+struct Part {
+    name: String,
+    bytes: u64,
+    /// `None` for an object.
+    file: Option<DataFile>,
+}
+
+/// The open files of an import, in the order in which a server loads them.
+pub(super) struct Parts {
+    folder: Folder,
+    files: Vec<Part>,
+    pub has_manifest: bool,
+}
+
+impl Folder {
+    async fn of(primary: &Primary<'_>, origin: &Origin, path: &str) -> anyhow::Result<Self> {
+        if !matches!(origin, Origin::Object(_)) {
+            return Ok(Self::Disk(path.to_owned()));
+        }
+        let settings = Settings::read(primary.workload).await.context(
+            "there is no store for backups: add one, or copy the file to this unit and give `file`",
+        )?;
+        Ok(Self::Bucket(Store::open(
+            &settings.location.with_path(Some(path)),
+        )?))
+    }
+
+    /// Returns the name of its manifest; `None` if it is no folder.
+    async fn manifest(&self) -> anyhow::Result<Option<String>> {
+        match self {
+            Self::Bucket(store) => Ok(store
+                .size(USUAL_MANIFEST)
+                .await
+                .ok()
+                .map(|_| USUAL_MANIFEST.to_owned())),
+            Self::Disk(path) => {
+                let Ok(mut names) = DataFile::names_in(Path::new(path)) else {
+                    return Ok(None);
+                };
+                names.retain(|name| name.ends_with(MANIFEST_END) && !name.starts_with("temp-"));
+                ensure!(
+                    names.len() == 1,
+                    "the folder {path} has {} manifests: give a file, or the folder `appendonlydir` with its manifest",
+                    names.len()
+                );
+                Ok(names.pop())
+            }
+        }
+    }
+
+    async fn open(&self, name: &str) -> anyhow::Result<Part> {
+        let (bytes, file) = match self {
+            Self::Disk(path) => {
+                let file = DataFile::open(format!("{path}/{name}").as_ref())?;
+                (file.bytes()?, Some(file))
+            }
+            Self::Bucket(store) => (store.size(name).await?, None),
+        };
+        Ok(Part {
+            name: name.to_owned(),
+            bytes,
+            file,
+        })
+    }
+
+    fn read<'a>(&'a self, part: &'a Part) -> LocalBoxStream<'a, io::Result<Bytes>> {
+        let size = part.bytes;
+        match (self, &part.file) {
+            (_, Some(file)) => stream::iter((0..size).step_by(PART_BYTES))
+                .then(move |start| file.read(start, (size - start).min(PART_BYTES as u64)))
+                .map_ok(Bytes::from)
+                .boxed_local(),
+            (Self::Bucket(store), None) if size > 0 => store
+                .download(part.name.clone(), size)
+                .map_err(io::Error::other)
+                .boxed_local(),
+            (_, None) => stream::empty().boxed_local(),
+        }
+    }
+
+    /// Opens the files that a manifest lists.
+    async fn listed_in(&self, manifest: &Part) -> anyhow::Result<Vec<Part>> {
+        let mut text = Vec::new();
+        if manifest.bytes <= PART_BYTES as u64 {
+            text = self.read(manifest).map_ok(Vec::from).try_concat().await?;
+        }
+        let listed = Manifest::parse(&String::from_utf8_lossy(&text));
+        let listed =
+            listed.with_context(|| format!("{} is no complete manifest", manifest.name))?;
+        let mut parts = Vec::new();
+        for name in [listed.base]
+            .into_iter()
+            .chain(listed.increments.into_iter().map(|it| it.1))
+        {
+            let part = self.open(&name).await;
+            parts.push(
+                part.with_context(|| format!("cannot read {name}, which {} lists", manifest.name))?,
+            );
+        }
+        Ok(parts)
+    }
+}
+
+impl Parts {
+    pub async fn open(primary: &Primary<'_>, origin: &Origin) -> anyhow::Result<Self> {
+        let path = origin.to_string();
+        let path = path.trim_end_matches('/');
+        let whole = Folder::of(primary, origin, path).await?;
+        let (mut folder, name) = if let Some(manifest) = whole.manifest().await? {
+            (whole, manifest)
+        } else {
+            let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+            (Folder::of(primary, origin, folder).await?, name.to_owned())
+        };
+        let first = folder.open(&name).await.with_context(|| match origin {
+            Origin::Object(_) => format!("cannot find {path} in the bucket"),
+            _ => format!("cannot read {origin} on {}", primary.seen.me),
+        })?;
+        if PART_ENDS.iter().any(|end| name.ends_with(end)) {
+            bail!("{origin} {ONLY_A_PART}");
+        }
+        let has_manifest = name.ends_with(MANIFEST_END);
+        let parts = if has_manifest {
+            folder.listed_in(&first).await?
+        } else {
+            vec![first]
+        };
+        if let Folder::Bucket(store) = &mut folder {
+            *store = store.patient()?;
+        }
+        Ok(Self {
+            folder,
+            files: parts,
+            has_manifest,
+        })
+    }
+
+    /// Returns the bytes of all files in a row.
+    pub fn bytes(&self) -> LocalBoxStream<'_, io::Result<Bytes>> {
+        stream::iter(&self.files)
+            .flat_map(|part| self.folder.read(part))
+            .boxed_local()
+    }
+
+    /// Names a place in these bytes.
+    pub fn place(&self, mut offset: u64) -> String {
+        let mut parts = self.files.iter().peekable();
+        while let Some(part) = parts.next() {
+            if offset < part.bytes || parts.peek().is_none() {
+                return format!("at byte {offset} of {}", part.name);
+            }
+            offset -= part.bytes;
+        }
+        String::new()
+    }
+}
