@@ -76,7 +76,10 @@ fn write_large_values(wire: &mut Wire) {
 
 /// Has a server rewrite its append-only file, and waits for that.
 fn rewrite_log(model: &Model, server: &mut Wire) {
-    run(server, "BGREWRITEAOF");
+    // A server that has just switched its log on is at it already.
+    if info(server, "aof_rewrite_in_progress") == "0" {
+        run(server, "BGREWRITEAOF");
+    }
     model.wait_until("the log is rewritten", A_UNIT, || {
         let states =
             ["aof_rewrite_scheduled", "aof_rewrite_in_progress"].map(|it| info(server, it));

@@ -108,6 +108,18 @@ fn an_object_of_any_name_is_imported_and_a_move_works_beside_backups() {
     done(&model, "import-data object=elsewhere/dump.rdb");
     expect_same(&model, old);
 
+    run(old, "CONFIG SET appendonly yes");
+    super::rewrite_log(&model, old);
+    run(old, "SET later 1");
+    let folder = store.file("../elsewhere/appendonlydir");
+    fs::create_dir(&folder).unwrap();
+    for part in fs::read_dir(source.file("appendonlydir")).unwrap() {
+        let part = part.unwrap();
+        fs::copy(part.path(), folder.join(part.file_name())).unwrap();
+    }
+    done(&model, "import-data object=elsewhere/appendonlydir replace=true");
+    expect_same(&model, old);
+
     // The services of all units look for interrupted restores, and must leave this alone.
     done(&model, &source.import("follow=true replace=true"));
     super::in_sync(&model, old);
