@@ -112,10 +112,12 @@ impl Network {
             },
         };
         let port = endpoint.for_peer(true).port();
-        let encrypted = encryption::encrypted(self.connect(host, port).await?, host, tls).await;
+        // Errors name an endpoint by its port without TLS, which may be closed on purpose.
         let refused = |error: io::Error| {
             io::Error::new(error.kind(), format!("no TLS on port {port}: {error}"))
         };
+        let connected = self.connect(host, port).await.map_err(refused)?;
+        let encrypted = encryption::encrypted(connected, host, tls).await;
         Ok(Bounded::new(encrypted.map_err(refused)?))
     }
 

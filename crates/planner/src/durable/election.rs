@@ -171,7 +171,8 @@ impl View<'_> {
             .find(|it| it.0 == old)
             .and_then(|it| it.1.trouble);
         match (self.votes(record).get(&old), trouble) {
-            _ if self.preferred.is_some() => Cause::Switchover,
+            // The request outlasts its switchover, whose target may be lost a moment later.
+            _ if self.preferred.is_some_and(|it| it != old) => Cause::Switchover,
             (None, _) => Cause::Lost,
             (Some(vote), _) if !vote.whole => Cause::Crashed,
             (Some(_), Some(Trouble::Paused)) => Cause::Paused,

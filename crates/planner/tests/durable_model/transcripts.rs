@@ -220,6 +220,31 @@ fn a_switchover_elects_its_target() {
 }
 
 #[test]
+fn the_loss_of_the_target_after_a_switchover_is_no_switchover() {
+    check(
+        3,
+        "> switchover: 0 2
+         0.0 2 stands with ballot 2 of 2
+         0.1 2 detaches
+         0.2 0 promises ballot 2 of 2
+         0.2 1 promises ballot 2 of 2
+         0.3 1 detaches
+         0.3 2 wins: a switchover
+         0.4 2 promotes
+         0.9 0 follows 2
+         0.9 1 follows 2
+         > isolate: 2
+         0.1 0 stands with ballot 3 of 0
+         0.2 0 detaches
+         0.2 1 promises ballot 3 of 0
+         0.3 1 detaches
+         0.5 0 wins: the primary did not answer
+         0.6 0 promotes
+         1.0 1 follows 0",
+    );
+}
+
+#[test]
 fn a_target_that_cannot_record_its_ballot_is_passed_over() {
     check(
         3,
