@@ -33,6 +33,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     begin,
     data::history,
+    data::{backup_files::File as _, import_files::ImportState, shut_out},
     observe,
     pods::{self, disruption_budget, name_service},
     relations::publish,
@@ -190,7 +191,13 @@ async fn external_findings(ctx: &Context, seen: &Observation) -> pods::services:
         }));
     found
         .wrong
-        .extend(crate::data::shut_out::reason(ctx).await.map(str::to_owned));
+        .extend(shut_out::reason(ctx).await.map(str::to_owned));
+    if let Some(workload) = &ctx.workload {
+        let trouble = ImportState::read(workload).await.and_then(|it| it.trouble);
+        found
+            .wrong
+            .extend(trouble.map(|why| format!("the import does not advance: {why}")));
+    }
     found.wrong.extend(name_service::trouble(ctx).await);
     gateway::check(ctx, seen, &mut found).await;
     found

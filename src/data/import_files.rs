@@ -101,10 +101,13 @@ impl ImportState {
 /// Returns what a unit's status says during an import. Only the primary has a `state`.
 pub(crate) fn describe(record: &Move, state: Option<&ImportState>) -> String {
     let source = &record.source;
-    let again = if record.copies > 1 {
-        " (started again: it could not continue its writes)"
-    } else {
-        ""
+    let again = match &record.preserved {
+        Some(copy) if copy.may_be_unique => format!(
+            " (started again: it has restarted, and may have lost writes that {} has in {})",
+            copy.unit, copy.path
+        ),
+        _ if record.copies > 1 => " (started again: it could not continue its writes)".to_owned(),
+        _ => String::new(),
     };
     if let (Some(why), Phase::Following(_)) = (&record.halted, &record.phase) {
         return format!(

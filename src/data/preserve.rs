@@ -4,7 +4,7 @@ use anyhow::Context as _;
 
 use crate::unit::limits::IMPORT_SAVE_LIMIT;
 use valkey::import::{DataClient, Move};
-use workload::{Keep, Workload};
+use workload::{Keep, LIVE_MOVE, Workload};
 
 /// Preserves the application's own data. Returns its directory.
 pub(crate) async fn before_import(
@@ -22,11 +22,11 @@ pub(crate) async fn moved_copy(
     record: &Move,
 ) -> anyhow::Result<String> {
     primary.save(IMPORT_SAVE_LIMIT).await?;
-    // Otherwise the copies of one move would push out the data that it has replaced.
-    if let Some(older) = &record.preserved {
+    // Otherwise it would count for the limit, and push out a copy that has more.
+    if let Some(older) = record.preserved.as_ref().filter(|it| !it.may_be_unique) {
         workload.discard_preserved(&older.path).await?;
     }
-    keep(workload, "live-move").await
+    keep(workload, LIVE_MOVE).await
 }
 
 async fn keep(workload: &Workload, label: &str) -> anyhow::Result<String> {

@@ -24,6 +24,9 @@ pub enum Keep {
     Move,
 }
 
+/// Label of the copies of live moves. They have a limit of their own, so that they push out no other set.
+pub const LIVE_MOVE: &str = "live-move";
+
 /// Prefix of the name of an incomplete set.
 pub(super) const INCOMPLETE: &str = ".incomplete-";
 
@@ -223,7 +226,7 @@ pub(super) fn list(layout: &Layout) -> Vec<PreservedSet> {
 /// Sets whose writes all reached another unit go first, then the oldest.
 pub(super) fn discard_oldest(kept: &Path, newest: &str) {
     let mut older = sets(kept);
-    older.retain(|name| name != newest);
+    older.retain(|name| name != newest && name.ends_with(LIVE_MOVE) == newest.ends_with(LIVE_MOVE));
     older.sort_by_key(|name| !lost_nothing(&kept.join(name)));
     let surplus = (older.len() + 1).saturating_sub(PRESERVED_SETS_MAX);
     for name in &older[..surplus] {

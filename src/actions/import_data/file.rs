@@ -28,6 +28,9 @@ pub(super) async fn import(
             "the append-only file {origin} is damaged, so nothing was changed: {what}; found {}. Copy it again, or cut it there with `valkey-check-aof --fix`",
             parts.place(reader.bytes_read())
         ),
+        Err(RdbError::Damaged(what)) if what.contains("does not begin") => bail!(
+            "{origin} is neither a snapshot nor an append-only file: {what}, or with a command; unpack it if it is compressed"
+        ),
         Err(RdbError::Damaged(what)) => bail!(
             "{origin} is damaged, so nothing was changed: {what}; found {}",
             reader.place()

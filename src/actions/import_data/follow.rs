@@ -379,10 +379,11 @@ pub(crate) async fn cancel(
         "The import from {} is cancelled and its data deleted; clients have access\n",
         record.source
     );
-    match &preserved {
-        Some(path) => _ = writeln!(text, "Its copy is preserved in {path}"),
-        None => text.extend(earlier_copy(&record).map(|it| it + "\n")),
+    if let Some(path) = &preserved {
+        let _ = writeln!(text, "Its copy is preserved in {path}");
+        record.preserved.take_if(|it| !it.may_be_unique);
     }
+    text.extend(earlier_copy(&record).map(|it| it + "\n"));
     tell_replaced(&mut text, &record);
     let preserved = preserved.or(record.preserved.map(|it| it.path));
     Answer::new(

@@ -76,7 +76,7 @@ impl Folder {
                 names.retain(|name| name.ends_with(MANIFEST_END) && !name.starts_with("temp-"));
                 ensure!(
                     names.len() == 1,
-                    "the folder {path} has {} manifests: give a file, or the folder `appendonlydir` with its manifest",
+                    "the folder {path} has {} manifests: give a file such as its `dump.rdb`, or the folder `appendonlydir` with its manifest",
                     names.len()
                 );
                 Ok(names.pop())

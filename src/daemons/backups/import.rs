@@ -31,7 +31,7 @@ use crate::{
         watch_file::WatchFile,
     },
 };
-use planner::numbers::imports::source_lost_data;
+use planner::numbers::imports::{Break, Doubt};
 use valkey::{
     Credentials, Network, Role, ServerClient,
     import::{DataClient, ImportError, InPlace, Move, Phase, Preserved, Progress, Reached, Secret},
@@ -218,7 +218,7 @@ impl Follower<'_> {
             .preserved
             .as_ref()
             .filter(|_| !record.needs_preserving())
-            && let Some(why) = lost_data(&source, last).await?
+            && let Some(why) = doubt(&source, assess(&source, last, false).await?)
         {
             return self.stop(record, why).await;
         }
@@ -264,6 +264,7 @@ impl Follower<'_> {
     async fn preserve(&self, mut record: Move, source: &Reached) -> anyhow::Result<()> {
         let mut copy = Preserved {
             path: String::new(),
+            may_be_unique: false,
             unit: self.unit.to_owned(),
             keys: self.target.content().await?.total(),
             position: record
@@ -271,9 +272,12 @@ impl Follower<'_> {
                 .context("there is no copy to preserve")?
                 .clone(),
         };
-        if let Some(why) = lost_data(source, &copy).await? {
+        let has_unique_copy = record.preserved.as_ref().is_some_and(|it| it.may_be_unique);
+        let found = assess(source, &copy, has_unique_copy).await?;
+        if let Some(why) = doubt(source, found) {
             return self.stop(record, why).await;
         }
+        copy.may_be_unique = !found.is_same_history;
         copy.path = match preserve::moved_copy(self.workload, self.target, &record).await {
             Ok(path) => path,
             Err(error) => {
@@ -288,18 +292,37 @@ impl Follower<'_> {
     }
 }
 
-/// Returns why the source may not replace a complete copy, if it may not.
-async fn lost_data(source: &Reached, copy: &Preserved) -> anyhow::Result<Option<String>> {
-    let (endpoint, theirs) = (&source.endpoint, source.client.content().await?);
+/// Compares the source with a complete copy.
+async fn assess(
+    source: &Reached,
+    copy: &Preserved,
+    has_unique_copy: bool,
+) -> anyhow::Result<Break> {
+    let theirs = source.client.content().await?;
     ensure!(
         !theirs.incomplete,
-        "{endpoint} does not have all of its data yet"
+        "{} does not have all of its data yet",
+        source.endpoint
     );
-    let is_same_history = source.client.standing().await?.history == copy.position.history;
-    let (there, here) = (theirs.total(), copy.keys);
-    Ok(source_lost_data(is_same_history, there, here).then(|| {
-        format!("{endpoint} has restarted or was replaced, and has {there} keys instead of {here}")
-    }))
+    Ok(Break {
+        is_same_history: source.client.standing().await?.history == copy.position.history,
+        keys_there: theirs.total(),
+        keys_of_copy: copy.keys,
+        has_unique_copy,
+    })
+}
+
+/// Says why the source may not replace the copy, if it may not.
+fn doubt(source: &Reached, found: Break) -> Option<String> {
+    let (endpoint, there, here) = (&source.endpoint, found.keys_there, found.keys_of_copy);
+    found.doubt().map(|doubt| match doubt {
+        Doubt::LostData => format!(
+            "{endpoint} has restarted or was replaced, and has {there} keys instead of {here}"
+        ),
+        Doubt::RestartedAgain => {
+            format!("{endpoint} has restarted again, and may have lost writes each time")
+        }
+    })
 }
 
 /// Measures progress and lag. Ends when the source's Sentinels name another primary.

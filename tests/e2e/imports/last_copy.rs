@@ -65,6 +65,39 @@ fn a_source_that_comes_back_empty_leaves_the_copy_and_cancelling_preserves_it() 
 }
 
 #[test]
+fn a_source_that_crashes_twice_does_not_push_out_the_writes_that_it_has_lost() {
+    let model = Model::deployed(1);
+    let unit = model.settled(1, A_UNIT).primary;
+    let mut first = Foreign::start(&model, &server_program(), 6390, "");
+    let old = &mut first.wire(&model);
+    run(old, "MSET a 1 b 2 c 3; SAVE");
+    done(&model, &first.import("follow=true"));
+    run(old, "SET lost 1");
+    in_sync(&model, old);
+    first.process.kill();
+    let settings = format!("dir {}", first.file("").display());
+    let mut second = Foreign::start(&model, &server_program(), 6390, &settings);
+    says(&model, &unit.name, &["in sync", "may have lost writes"]);
+    second.process.kill();
+    let _third = Foreign::start(&model, &server_program(), 6390, &settings);
+    says(&model, &unit.name, &["has stopped", "restarted again"]);
+    let verdict = act(&model, &unit.name, "verify").unwrap().to_string();
+    assert!(verdict.contains("restarted again"), "{verdict}");
+
+    let record = run(&mut here(&model), &format!("GET {}", valkey::import::MOVE)).to_string();
+    let earlier = serde_json::from_str::<valkey::import::Move>(&record)
+        .unwrap()
+        .preserved
+        .unwrap();
+    done(&model, "cancel-import");
+    done(
+        &model,
+        &format!("import-data file={}/dump.rdb", earlier.path),
+    );
+    assert_eq!(run(&mut here(&model), "GET lost").to_string(), "1");
+}
+
+#[test]
 fn with_durable_writes_a_forced_completion_has_every_write_up_to_its_position() {
     let model = Model::new();
     model.deploy(3, &testkit::gateway::DURABLE);

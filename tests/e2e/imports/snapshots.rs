@@ -117,7 +117,10 @@ fn an_object_of_any_name_is_imported_and_a_move_works_beside_backups() {
         let part = part.unwrap();
         fs::copy(part.path(), folder.join(part.file_name())).unwrap();
     }
-    done(&model, "import-data object=elsewhere/appendonlydir replace=true");
+    done(
+        &model,
+        "import-data object=elsewhere/appendonlydir replace=true",
+    );
     expect_same(&model, old);
 
     // The services of all units look for interrupted restores, and must leave this alone.

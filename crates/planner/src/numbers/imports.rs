@@ -55,13 +55,42 @@ impl Comparison {
     }
 }
 
-/// Returns whether a source seems to have lost its data, so that only a person may replace the copy with what it has now.
-///
-/// Within one history, the source's clients have deleted what is missing. A restart begins another history, with or
-/// without the data.
-#[must_use]
-pub const fn source_lost_data(is_same_history: bool, keys_there: u64, keys_of_copy: u64) -> bool {
-    !is_same_history && keys_there.saturating_mul(2) < keys_of_copy
+/// What is known when the copy of a live move cannot go on from its position.
+#[derive(Debug, Clone, Copy)]
+pub struct Break {
+    /// Whether the source still has the history of the copy. A restart begins another one, with or without all writes.
+    pub is_same_history: bool,
+    /// The source's number of keys.
+    pub keys_there: u64,
+    /// That of the copy.
+    pub keys_of_copy: u64,
+    /// Whether an earlier copy is preserved because of a restart, and may be the only one with some writes.
+    pub has_unique_copy: bool,
+}
+
+/// Why only a person may replace the copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Doubt {
+    /// The source has less than half of the keys.
+    LostData,
+    /// It has restarted again. Each further copy would push out an earlier one.
+    RestartedAgain,
+}
+
+impl Break {
+    /// Returns what speaks against a new copy. Within one history, the source's clients have deleted what is missing.
+    #[must_use]
+    pub const fn doubt(self) -> Option<Doubt> {
+        if self.is_same_history {
+            None
+        } else if self.keys_there.saturating_mul(2) < self.keys_of_copy {
+            Some(Doubt::LostData)
+        } else if self.has_unique_copy {
+            Some(Doubt::RestartedAgain)
+        } else {
+            None
+        }
+    }
 }
 
 #[cfg(test)]
@@ -69,19 +98,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_history_with_less_than_half_of_the_keys_needs_a_person() {
-        for (is_same_history, there, here, expected) in [
-            (false, 0, 1, true),
-            (false, 49, 100, true),
-            (false, 50, 100, false),
-            (false, 0, 0, false),
-            (true, 0, 100, false),
+    fn a_source_that_lost_its_keys_or_restarts_again_needs_a_person() {
+        for (is_same_history, keys_there, keys_of_copy, has_unique_copy, expected) in [
+            (false, 0, 1, false, Some(Doubt::LostData)),
+            (false, 49, 100, true, Some(Doubt::LostData)),
+            (false, 50, 100, false, None),
+            (false, 50, 100, true, Some(Doubt::RestartedAgain)),
+            (false, 0, 0, false, None),
+            (true, 0, 100, true, None),
         ] {
-            assert_eq!(
-                source_lost_data(is_same_history, there, here),
-                expected,
-                "{there} {here}"
-            );
+            let found = Break {
+                is_same_history,
+                keys_there,
+                keys_of_copy,
+                has_unique_copy,
+            };
+            assert_eq!(found.doubt(), expected, "{found:?}");
         }
     }
 

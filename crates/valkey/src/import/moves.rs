@@ -84,6 +84,8 @@ pub struct Preserved {
     pub keys: u64,
     /// How far it has the source's writes.
     pub position: Position,
+    /// Whether the source had restarted, and may have lost writes that only this copy has.
+    pub may_be_unique: bool,
 }
 
 /// How far a [`Move`] has come. Clients are shut out in each phase.
