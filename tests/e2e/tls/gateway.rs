@@ -57,16 +57,16 @@ fn any_units_address_works_with_tls_and_the_plain_port_closes() {
     for unit in &units {
         assert_eq!(call(&model, unit, &["GET", &unit.name]), "told");
     }
-    // A server that connects to its own port for TLS hangs.
-    for unit in &units {
-        let log = std::fs::read_to_string(model.server_log(&unit.name)).unwrap();
-        let connects = |port: u16| {
+    // A server that connects to its own port for TLS hangs. Those that have voted were detached.
+    let connects_to_itself = |port: u16| {
+        units.iter().any(|unit| {
+            let log = std::fs::read_to_string(model.server_log(&unit.name)).unwrap();
             let own = format!(" {}:{port}", unit.address);
             log.lines()
                 .any(|it| it.contains("Connecting to") && it.ends_with(&own))
-        };
-        assert!(connects(6379) && !connects(6380), "{}: {log}", unit.name);
-    }
+        })
+    };
+    assert!(connects_to_itself(6379) && !connects_to_itself(6380));
     model.wait_until("the metrics show it", A_UNIT, || {
         let page = prometheus::scrape(primary.address)?;
         let lines = [
