@@ -295,8 +295,12 @@ impl World {
                 line.contains(&format!(" {service} ")) && line.contains(&mark)
             })
             .collect();
-        // The parent comes first, so that it cannot restart the child.
-        found.sort_unstable();
+        // The parent comes first, so that it cannot restart the child. Its id may be the higher one, since ids start over.
+        let children: String = found
+            .iter()
+            .filter_map(|it| fs::read_to_string(format!("/proc/{it}/task/{it}/children")).ok())
+            .collect();
+        found.sort_by_key(|pid| children.split(' ').any(|it| it == pid.to_string()));
         found
     }
 }
