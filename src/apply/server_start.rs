@@ -120,6 +120,18 @@ const fn cause_of(complaint: Complaint) -> Cause {
     }
 }
 
+/// Repairs what a full disk has left in the append-only file, if a power loss cannot be the cause.
+async fn fill_log_gaps(workload: &Workload, last: &LastStart) -> anyhow::Result<()> {
+    let has_loaded_in_this_boot =
+        last.failures == 0 && last.boot.is_some() && last.boot == machine::boot_id();
+    if has_loaded_in_this_boot {
+        for path in workload.fill_log_gaps().await? {
+            warn!(path = %path.display(), "Filled the gap that a full disk left in the append-only file; no write is missing");
+        }
+    }
+    Ok(())
+}
+
 /// Makes room for a copy of the primary's data set, if the local one cannot be read.
 ///
 /// Preserves the local data set, because it may be repairable. Without an active primary, nothing is changed.
@@ -187,6 +199,7 @@ pub async fn prepare_server(
     let layout = workload.layout().clone();
     let last = review(&workload).await?;
     let cause = last.failure.as_ref().map(|it| it.cause);
+    fill_log_gaps(&workload, &last).await?;
     replace_unreadable(ctx, follow).await?;
     if let (Some(Cause::Version), Some(primary)) = (cause, follow) {
         replace_newer(ctx, primary, &binary.version).await?;
@@ -240,6 +253,7 @@ pub async fn prepare_server(
     let is_lowered = Some(settings.options.databases) < databases.written_with;
     let start = LastStart {
         mark: workload.log_mark(),
+        boot: machine::boot_id(),
         inputs,
         failures: last.failures,
         failure: None,

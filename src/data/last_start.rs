@@ -12,6 +12,9 @@ use workload::{Backend as _, LogMark, Service, Workload};
 pub struct LastStart {
     /// Where its log begins. The time tells its process from earlier ones.
     pub mark: LogMark,
+    /// The machine's boot id at that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot: Option<String>,
     /// Digest of its settings and users.
     pub inputs: String,
     /// Number of starts in a row that failed, this one included.

@@ -4,7 +4,7 @@
 //! `CHAOS_SEED` sets the seed of the storms, and `CHAOS_ROUNDS` the number of faults of the other cases.
 
 use std::{
-    env,
+    env, fs,
     net::IpAddr,
     ops::Range,
     sync::{
@@ -18,8 +18,8 @@ use std::{
 use rustix::process::Signal;
 use testkit::{
     gateway, hooks,
-    model::{A_UNIT, Model, Unit, number},
-    oracles, timing,
+    model::{A_UNIT, Model, Unit, call, number},
+    oracles, rescue, timing,
     wire::Reply,
 };
 
@@ -388,6 +388,57 @@ fn reads_go_on_while_all_disks_are_full() {
     assert_eq!(term(), before);
     world.disks.iter().for_each(SmallDisk::clear);
     answered(&world, &["SET", "k", "w"]);
+}
+
+/// Returns whether the append-only file of a unit has a run of zeros.
+fn has_gap(world: &World, unit: &Unit) -> bool {
+    let folder = rescue::storage(&world.model, unit).join("data/appendonlydir");
+    let parts = fs::read_dir(folder).unwrap().flatten().map(|it| it.path());
+    parts
+        .filter(|path| path.to_string_lossy().ends_with(".incr.aof"))
+        .any(|path| fs::read(path).is_ok_and(|bytes| bytes.contains(&0)))
+}
+
+#[test]
+fn the_only_log_can_be_loaded_after_its_disk_was_full() {
+    let world = deployed("durable_log_gap", 1, true, Some(DISK));
+    let (model, unit) = (&world.model, &world.primary);
+    let until = |what, is_so: &dyn Fn() -> bool| {
+        model.wait_until(what, A_UNIT, || is_so().then_some(()).ok_or(String::new()));
+    };
+    let reports = |text: &str| {
+        let info = call(model, unit, &["INFO", "persistence"]).text();
+        info.is_some_and(|it| it.contains(text))
+    };
+    for (key, crashes_at_once) in [("rewritten", false), ("filled", true)] {
+        // The server only loses its place in a file that a rewrite has begun.
+        call(model, unit, &["BGREWRITEAOF"]);
+        until("the rewrite ends", &|| reports("aof_rewrite_in_progress:0"));
+        call(model, unit, &["SET", "before", key]);
+        let watcher = world.watcher_processes(unit);
+        for process in &watcher {
+            signal_if_there(Some(*process), Signal::STOP);
+        }
+        world.disks[0].fill();
+        call(model, unit, &["SET", "large", &"x".repeat(20_000)]);
+        until("the write fails", &|| reports("aof_last_write_status:err"));
+        world.disks[0].clear();
+        until("it is repeated", &|| reports("aof_last_write_status:ok"));
+        assert_eq!(call(model, unit, &["SET", key, "after"]).refusal(), None);
+        assert!(has_gap(&world, unit), "this Valkey leaves no gap");
+
+        let crash = || signal_if_there(world.process(unit, "server"), Signal::KILL);
+        if crashes_at_once {
+            crash();
+        }
+        watcher.into_iter().for_each(World::wake);
+        until("the gap is gone", &|| !has_gap(&world, unit));
+        if !crashes_at_once {
+            crash();
+        }
+        assert_eq!(answered(&world, &["GET", key]).text().unwrap(), "after");
+        gateway::durable(model, 1);
+    }
 }
 
 /// Writes that each client has on their way.

@@ -73,6 +73,23 @@ impl Status {
 }
 
 impl ServerClient {
+    /// Returns how many bytes the server believes the parts of its append-only file to have; `None` unless it is writing
+    /// to them, without errors and without a rewrite.
+    ///
+    /// # Errors
+    ///
+    /// As [`ServerClient::info`].
+    pub async fn logged_bytes(&self) -> Result<Option<u64>, ValkeyError> {
+        let (info, text) = self.statistics().await?;
+        let files = info.persistence;
+        let is_steady = files.aof_enabled && files.aof_last_write_ok && !files.rewrites_log();
+        let fields = Fields::of_lines(&text);
+        let bytes = fields
+            .get("aof_current_size")
+            .and_then(|it| it.parse().ok());
+        Ok(bytes.filter(|_| is_steady && info.loading.is_none()))
+    }
+
     /// Reads the status of the append-only file.
     ///
     /// # Errors

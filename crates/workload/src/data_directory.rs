@@ -9,7 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::files::{self, blocking};
 use crate::{
     Backend as _, DataPresence, Keep, Pin, PreservedSet, Workload, WorkloadError, beneath, data,
-    loading, pinned, preserved, snapshot,
+    loading, log_gap, pinned, preserved, snapshot,
 };
 
 /// Returns the answer of the model, which has no real files.
@@ -49,6 +49,19 @@ impl Workload {
         if_simulated!(self, model => model.discard_log());
         let layout = self.layout().clone();
         blocking(move || data::discard_log(&layout)).await
+    }
+
+    /// Fills the gaps that a full disk has left in the append-only file of a stopped server. Returns the repaired parts.
+    ///
+    /// The caller makes sure that the machine has not lost power since. That can leave zeros in place of commands.
+    ///
+    /// # Errors
+    ///
+    /// [`WorkloadError::File`] if a part cannot be read or written.
+    pub async fn fill_log_gaps(&self) -> Result<Vec<PathBuf>, WorkloadError> {
+        if_simulated!(self, _ => Ok(Vec::new()));
+        let layout = self.layout().clone();
+        blocking(move || log_gap::fill(&layout)).await
     }
 
     /// Returns how many bytes this user can still write to the storage.

@@ -17,6 +17,7 @@ pub mod install;
 mod layout;
 pub mod limits;
 mod loading;
+mod log_gap;
 mod logs;
 pub mod machine;
 mod memory;

@@ -48,6 +48,16 @@ pub fn running_time() -> Duration {
     )
 }
 
+/// Returns the id of the machine's current boot, if the system has one.
+#[must_use]
+pub fn boot_id() -> Option<String> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::machine(|_| ()).is_some() {
+        return None;
+    }
+    Some(crate::pid_file::boot_id()).filter(|id| !id.is_empty())
+}
+
 /// Returns the memory that this process can use. On Kubernetes, that is the limit of the charm's container.
 #[must_use]
 pub fn own_memory_bytes() -> Option<u64> {

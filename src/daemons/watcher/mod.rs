@@ -12,6 +12,7 @@
 //! - preserves the data set of a stale primary,
 //! - kills a primary that froze and was replaced,
 //! - restarts a gateway that hangs or has ended,
+//! - has the append-only file rewritten after a full disk,
 //! - reserves connections for the charm when clients use all of theirs,
 //! - makes a replica promotable if no hook does,
 //! - shuts clients out during a restore in place,
@@ -37,6 +38,7 @@ mod health;
 mod heartbeat;
 mod http;
 mod local_server;
+mod log_gap;
 mod metrics;
 mod pod_end;
 mod promotable;
@@ -128,6 +130,7 @@ pub async fn watch(file: &Path) -> anyhow::Result<()> {
         () = Box::pin(exits::watch(&network, &workload, Service::Server, &file.address, &waker)) => {}
         () = Box::pin(exits::watch(&network, &workload, Service::Sentinel, &file.address, &waker)) => {}
         () = Box::pin(drift::guard(&workload, server.news(), &waker)) => {}
+        () = Box::pin(log_gap::guard(&workload, server.news())) => {}
         () = heartbeat.notice_pauses() => {}
         () = Box::pin(server.ask_forever()) => {}
         () = check_every_second(&workload, &file.address, &credentials, server.news(), &waker) => {}
