@@ -1,4 +1,4 @@
-//! Measures an import that follows its source, and prints a row of `docs/benchmarks.md`.
+//! Measures a live import, and prints a row of `docs/benchmarks.md`.
 //!
 //! ```console
 //! $ cargo bench --bench imports -- [keys=1000000] [units=1] [expiring=PERCENT]

@@ -303,7 +303,7 @@ tests:
           - {labels: '{alertname="ValkeyBackupBroken"}', value: 1}
           - {labels: '{alertname="ValkeyBackupLogBehind"}', value: 1}
 
-  - name: a live move falls behind, and then loses its source
+  - name: a live import falls behind, and then loses its source
     interval: 1m
     input_series:
       - *up

@@ -252,7 +252,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The live move into {{ $labels.juju_application }} does not advance."
+          summary: "The live import into {{ $labels.juju_application }} does not advance."
           description: Its copy is getting older. See juju status.
           runbook: docs/reference/alerts.md#valkeyimportstalled
 
@@ -261,6 +261,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The live move into {{ $labels.juju_application }} is behind its source."
+          summary: "The live import into {{ $labels.juju_application }} is behind its source."
           description: The source writes faster than the copy follows. See juju status.
           runbook: docs/reference/alerts.md#valkeyimportlagging

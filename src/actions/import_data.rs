@@ -1,10 +1,9 @@
 //! The actions that bring the data of another server here: `import-data`, and `complete-import` and `cancel-import` for
-//! an import that follows its source.
+//! a live import.
 
 mod copy;
 mod file;
-pub(super) mod follow;
-mod parts;
+pub(super) mod live;
 mod replaced;
 mod request;
 mod room;
@@ -13,18 +12,19 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Map, Value};
 
 use crate::{
-    data::import_files::read_secret,
+    daemons::transfer::source::Source,
+    data::{import_files::read_secret, memory},
     observe,
     unit::{connections::server_client, context::Context, secrets::unknown_key},
 };
 use planner::{Intent, Observation};
 use valkey::{
     ServerClient,
-    import::{DataClient, Reached, SECRET_KEYS, Source, limit_values_to},
+    import::{DataClient, Reached, SECRET_KEYS, Source as Server},
 };
-use workload::{Workload, machine::own_memory_bytes};
+use workload::Workload;
 
-use self::request::{ImportRequest, Origin};
+use self::request::ImportRequest;
 use super::answer::Answer;
 
 /// The context of errors that the source causes.
@@ -48,18 +48,19 @@ struct Primary<'a> {
 /// When the import is not possible, with what to do. The application's data is unchanged then.
 pub async fn run(ctx: &mut Context, parameters: &Map<String, Value>) -> anyhow::Result<Answer> {
     let request = ImportRequest::read(parameters).map_err(anyhow::Error::msg)?;
-    if let Some(bytes) = own_memory_bytes() {
-        limit_values_to(bytes);
-    }
+    memory::limit_values();
     let primary = Primary::of(ctx, "import-data").await?;
-    let Origin::Server(source) = &request.origin else {
-        return Box::pin(file::import(&primary, &request)).await;
-    };
-    let reached = primary.reach(source, request.secret.as_deref()).await?;
-    if request.follow {
-        Box::pin(follow::begin(&primary, &request, source, &reached)).await
-    } else {
-        Box::pin(copy::from_server(&primary, &request, &reached.client)).await
+    let secret = request.secret.as_deref();
+    match &request.source {
+        Source::Server(server) => {
+            let reached = primary.reach(server, secret).await?;
+            Box::pin(copy::from_server(&primary, &request, &reached.client)).await
+        }
+        Source::Stream(server) => {
+            let reached = primary.reach(server, secret).await?;
+            Box::pin(live::begin(&primary, &request, server, &reached)).await
+        }
+        Source::File(_) | Source::Object(_) => Box::pin(file::import(&primary, &request)).await,
     }
 }
 
@@ -90,7 +91,7 @@ impl<'a> Primary<'a> {
     }
 
     /// Logs in to the other server, and checks that it is not one of this application.
-    async fn reach(&self, source: &Source, secret: Option<&str>) -> anyhow::Result<Reached> {
+    async fn reach(&self, source: &Server, secret: Option<&str>) -> anyhow::Result<Reached> {
         let content = read_secret(self.ctx, secret).await?;
         if let Some(unknown) = unknown_key(&content, &SECRET_KEYS) {
             self.ctx

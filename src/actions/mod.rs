@@ -146,8 +146,8 @@ async fn run_action(
         }
         "create-support-bundle" => Box::pin(support_bundle::run(ctx)).await,
         "import-data" => Box::pin(import_data::run(ctx, parameters)).await,
-        "complete-import" => Box::pin(import_data::follow::complete(ctx, parameters)).await,
-        "cancel-import" => Box::pin(import_data::follow::cancel(ctx, parameters)).await,
+        "complete-import" => Box::pin(import_data::live::complete(ctx, parameters)).await,
+        "cancel-import" => Box::pin(import_data::live::cancel(ctx, parameters)).await,
         "rotate-client-passwords" => {
             let application = parameters.get("application").and_then(Value::as_str);
             match Box::pin(client_passwords::change_passwords(ctx, application)).await {

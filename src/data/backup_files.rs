@@ -64,7 +64,7 @@ pub(crate) struct Closure {
     pub users: BTreeMap<String, String>,
     /// 0 if there was no limit.
     pub max_memory_bytes: u64,
-    /// Whether a live move needs `import-mode`.
+    /// Whether a live import needs `import-mode`.
     #[serde(default)]
     pub import_mode: bool,
 }

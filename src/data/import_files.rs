@@ -1,4 +1,4 @@
-//! The files of an import that follows its source: hooks write the [`SourceLogin`], and the backup service writes the
+//! The files of a live import: hooks write the [`SourceLogin`], and the backup service writes the
 //! [`ImportState`]. Everything else is in the [record](Move), which is a part of the data.
 
 use anyhow::Context as _;
@@ -73,10 +73,7 @@ impl ImportState {
     /// Returns what the status says about the progress. Each change runs a hook, so the steps are coarse.
     pub fn progress(&self) -> String {
         if let Some(percent) = self.released_percent {
-            return format!(
-                "{} % of the keys have their expiry back",
-                percent.min(99) / 10 * 10
-            );
+            return format!("{} % of the keys have their expiry back", percent / 10 * 10);
         }
         match (&self.trouble, self.copied_keys, self.lag_s) {
             (Some(why), ..) => format!(
@@ -109,7 +106,7 @@ pub(crate) fn describe(record: &Move, state: Option<&ImportState>) -> String {
         _ if record.copies > 1 => " (started again: it could not continue its writes)".to_owned(),
         _ => String::new(),
     };
-    if let (Some(why), Phase::Following(_)) = (&record.halted, &record.phase) {
+    if let Some(why) = record.stopped().filter(|_| record.is_complete()) {
         return format!(
             "the import has stopped; complete-import force=true opens its copy, cancel-import preserves it: {why}"
         );

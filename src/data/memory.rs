@@ -13,14 +13,37 @@ use crate::unit::{
 use planner::{
     Observation, bytes,
     memory_limit::{self, Usage},
+    numbers::copies::Memory,
 };
-use valkey::configuration::{Budget, MemoryLimit};
-use workload::{Backend as _, DataPresence, Workload};
+use valkey::{
+    configuration::{Budget, MemoryLimit},
+    import::{self, DataFacts},
+};
+use workload::{Backend as _, DataPresence, Workload, machine};
 
 use super::{backup_files, last_start::Kills};
 
 /// How long the status names a kill by the kernel, in seconds: until the next working day.
 const KILL_SHOWN_S: u64 = 24 * 3600;
+
+/// Describes the memory of a primary on a machine or in a container of this size.
+pub(crate) fn memory_of(primary: &DataFacts, machine_bytes: Option<u64>) -> Memory {
+    let max_memory = Some(primary.limit_bytes).filter(|it| *it > 0);
+    Memory {
+        limit_bytes: import::memory_limit(primary.limit_bytes, machine_bytes).unwrap_or(u64::MAX),
+        ceiling_bytes: max_memory.or(machine_bytes).unwrap_or(u64::MAX),
+        used_bytes: primary.counted_bytes(),
+        data_bytes: primary.data_bytes(),
+        backlog_growth_bytes: primary.backlog_growth_bytes,
+    }
+}
+
+/// Limits the values that pass through this process to what its memory can hold.
+pub(crate) fn limit_values() {
+    if let Some(bytes) = machine::own_memory_bytes() {
+        import::limit_values_to(bytes);
+    }
+}
 
 async fn recorded(workload: &Workload) -> Option<u64> {
     let text = workload

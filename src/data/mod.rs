@@ -8,7 +8,6 @@ pub(crate) mod import_files;
 pub(crate) mod last_start;
 pub(crate) mod memory;
 pub mod position;
-pub(crate) mod preserve;
 pub(crate) mod shut_out;
 pub mod stale_primary;
 pub mod terms;

@@ -1,4 +1,4 @@
-//! The concern of an import that follows its source: gives the backup service the login, and tells the progress.
+//! The concern of a live import: gives the backup service the login, and tells the progress.
 
 use crate::{
     apply,
@@ -12,7 +12,6 @@ use crate::{
         note::{Note, Recheck},
     },
 };
-use valkey::import::Phase;
 use workload::Workload;
 
 /// Follows the record in the local server. The watcher wakes the charm when an import begins or ends.
@@ -72,11 +71,12 @@ async fn follow_record(
     }
     let state = ImportState::read(workload).await;
     let text = import_files::describe(&record, state.as_ref());
-    Ok(Some(match record.phase {
-        Phase::Failed(_) => Note::blocking(text),
-        Phase::Following(_) if record.halted.is_some() => Note::blocking(text),
+    Ok(Some(if record.stopped().is_some() {
+        Note::blocking(text)
+    } else if state.is_some_and(|it| it.trouble.is_some()) {
         // Juju sends no event when somebody corrects the secret.
-        _ if state.is_some_and(|it| it.trouble.is_some()) => Note::work(text).until_solved(),
-        _ => Note::work(text),
+        Note::work(text).until_solved()
+    } else {
+        Note::work(text)
     }))
 }

@@ -599,5 +599,5 @@ pub(crate) const PAUSE_NOTICED: Duration = Duration::from_millis(800);
 /// How long a switchover waits for its target to show that it can write to its storage.
 pub(crate) const TARGET_CHECK_LIMIT: Duration = Duration::from_secs(3);
 
-/// Pause after a live move has failed to preserve its copy. Each attempt costs both servers a snapshot.
+/// Pause after a live import has failed to preserve its copy. Each attempt costs both servers a snapshot.
 pub(crate) const IMPORT_PRESERVE_PAUSE: Duration = Duration::from_secs(60);

@@ -22,6 +22,7 @@ mod moves;
 mod replay;
 mod restore;
 mod save;
+mod scan;
 mod source;
 mod staging;
 mod target;
@@ -83,7 +84,7 @@ pub enum ImportError {
         /// What to do.
         remedy: &'static str,
     },
-    /// The copy of a live move cannot go on from its position, and has to be preserved before it is replaced.
+    /// The copy of a live import cannot go on from its position, and has to be preserved before it is replaced.
     #[error("the copy cannot go on from its position")]
     CopyNeeded,
     /// A snapshot cannot be read.
@@ -94,7 +95,7 @@ pub enum ImportError {
     Busy,
     /// A restore in place has not ended.
     #[error(
-        "a restore in place is running or being undone, or an import follows its source: wait until the status no longer shows it"
+        "a restore in place is running or being undone, or a live import is running: wait until the status no longer shows it"
     )]
     Unfinished,
     /// The copy would exceed its memory limit.

@@ -37,7 +37,23 @@ impl Workload {
     ) -> Result<Option<PathBuf>, WorkloadError> {
         if_simulated!(self, model => model.preserve_data(label, keep));
         let (layout, label) = (self.layout().clone(), label.to_owned());
-        blocking(move || preserved::preserve_data(&layout, &label, keep)).await
+        blocking(move || preserved::preserve_data(&layout, &label, keep, None)).await
+    }
+
+    /// Preserves the snapshot with the copy of a live import. Only then does it delete the `outdated` set, if this unit
+    /// has that.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::preserve_data`].
+    pub async fn preserve_imported(
+        &self,
+        outdated: Option<PathBuf>,
+    ) -> Result<Option<PathBuf>, WorkloadError> {
+        let (label, keep) = (preserved::LIVE_IMPORT, Keep::Snapshot);
+        if_simulated!(self, model => model.preserve_data(label, keep));
+        let layout = self.layout().clone();
+        blocking(move || preserved::preserve_data(&layout, label, keep, outdated.as_deref())).await
     }
 
     /// Deletes the append-only file of a stopped server, all parts at once.
@@ -234,23 +250,6 @@ impl Workload {
         if_simulated!(self, model => model.preserved_sets());
         let layout = self.layout().clone();
         blocking(move || Ok(preserved::list(&layout))).await
-    }
-
-    /// Deletes the preserved set in this directory, if there is one.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::preserved_sets`].
-    pub async fn discard_preserved(&self, directory: &str) -> Result<(), WorkloadError> {
-        let mut sets = self.preserved_sets().await?;
-        sets.retain(|set| set.path.as_os_str() == directory);
-        blocking(move || {
-            for set in sets {
-                preserved::discard(&set.path);
-            }
-            Ok(())
-        })
-        .await
     }
 
     /// Reads the identity document next to the data; `None` if it does not exist.

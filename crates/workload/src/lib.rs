@@ -49,7 +49,7 @@ pub use error::{DataDirError, WorkloadError};
 pub use layout::Layout;
 pub use pebble::PebbleWorkload;
 pub use pinned::Pin;
-pub use preserved::{Keep, LIVE_MOVE, PreservedSet};
+pub use preserved::{Keep, PreservedSet};
 pub use process::ProcessWorkload;
 pub use scratch::Scratch;
 pub use server::{Build, SERVER_VARIABLE, ServerBinary};

@@ -24,8 +24,8 @@ pub enum Keep {
     Move,
 }
 
-/// Label of the copies of live moves. They have a limit of their own, so that they push out no other set.
-pub const LIVE_MOVE: &str = "live-move";
+/// Label of the copies of live imports. They have a limit of their own, so that they push out no other set.
+pub(super) const LIVE_IMPORT: &str = "live-import";
 
 /// Prefix of the name of an incomplete set.
 pub(super) const INCOMPLETE: &str = ".incomplete-";
@@ -48,10 +48,12 @@ pub struct PreservedSet {
 /// Longest label, in characters. It has room for a reason and stays far below the file system's limit for names.
 const LABEL_CHARACTERS_MAX: usize = 40;
 
+/// Preserves the data set. The set in `outdated` is deleted once the new one is complete, before the limit applies.
 pub(super) fn preserve_data(
     layout: &Layout,
     label: &str,
     keep: Keep,
+    outdated: Option<&Path>,
 ) -> Result<Option<PathBuf>, WorkloadError> {
     let mut parts = data::append_only_parts(layout)?;
     let mut found = data::presence(layout)?;
@@ -119,6 +121,10 @@ pub(super) fn preserve_data(
         remove_originals(layout).map_err(WorkloadError::file("clear", &layout.data()))?;
     }
     pinned::discard_same(layout, &name);
+    // The path comes from a record in the data, so only a set of this directory counts.
+    if let Some(set) = outdated.filter(|it| sets(&kept).iter().any(|name| kept.join(name) == *it)) {
+        discard(set);
+    }
     discard_oldest(&kept, &name);
     Ok(Some(complete))
 }
@@ -226,7 +232,9 @@ pub(super) fn list(layout: &Layout) -> Vec<PreservedSet> {
 /// Sets whose writes all reached another unit go first, then the oldest.
 pub(super) fn discard_oldest(kept: &Path, newest: &str) {
     let mut older = sets(kept);
-    older.retain(|name| name != newest && name.ends_with(LIVE_MOVE) == newest.ends_with(LIVE_MOVE));
+    older.retain(|name| {
+        name != newest && name.ends_with(LIVE_IMPORT) == newest.ends_with(LIVE_IMPORT)
+    });
     older.sort_by_key(|name| !lost_nothing(&kept.join(name)));
     let surplus = (older.len() + 1).saturating_sub(PRESERVED_SETS_MAX);
     for name in &older[..surplus] {

@@ -632,6 +632,26 @@ async fn only_the_newest_preserved_sets_are_kept_and_other_files_stay() {
 }
 
 #[tokio::test]
+async fn an_outdated_copy_of_an_import_goes_only_when_a_newer_one_is_preserved() {
+    let unit = Unit::new().await;
+    let preserve = async |text: &str, outdated: Option<&PathBuf>| {
+        // The names have a resolution of a millisecond.
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        put_data(&unit, text);
+        let set = unit.workload.preserve_imported(outdated.cloned()).await;
+        set.unwrap().unwrap()
+    };
+    let unique = preserve("unique", None).await;
+    let older = preserve("older", Some(&unit.layout().data())).await;
+    fs::remove_file(unit.layout().snapshot()).unwrap();
+    let nothing = unit.workload.preserve_imported(Some(older.clone())).await;
+    assert_eq!(nothing.unwrap(), None);
+    assert!(older.exists());
+    let newer = preserve("newer", Some(&older)).await;
+    assert!(unique.exists() && !older.exists() && newer.exists());
+}
+
+#[tokio::test]
 async fn preserving_the_same_files_again_does_not_delete_older_sets() {
     let unit = Unit::new().await;
     let keep = async |label: &str| {

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use crate::{
     actions::answer::Answer,
-    daemons::backups::memory_of,
+    data::memory::memory_of,
     unit::limits::{IMPORT_LEASE_PATIENCE, LEASE_TTL, POLL_MAX},
 };
 use valkey::{
@@ -61,7 +61,7 @@ pub(super) async fn from_server(
         ensure!(
             !missing || request.missing_writes,
             "{} accepts writes, and those made during the copy would be missing: stop its clients and run this again, or add follow=true, or allow-missing-writes=true for a trial",
-            request.origin
+            request.source
         );
         Ok(missing)
     };
@@ -130,7 +130,7 @@ impl<'a> Copy<'a> {
             Some(format!("the highest databases of this application, because it could not be saved: {error:#}"))
         });
         let outcome = Imported {
-            from: self.request.origin.to_string(),
+            from: self.request.source.to_string(),
             keys,
             writes_missing,
             replaced,

@@ -1,6 +1,6 @@
 //! Keeps the data that an import replaces on the primary's storage.
 
-use crate::data::preserve;
+use crate::daemons::transfer::preserve;
 use valkey::import::Import;
 use workload::Workload;
 

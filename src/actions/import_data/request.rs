@@ -1,45 +1,23 @@
 //! The parameters of action `import-data`.
 
-use std::{fmt, path::PathBuf};
-
 use serde_json::{Map, Value};
 
+use crate::daemons::transfer::source::Source;
 use valkey::{
     Endpoint,
-    import::Source,
+    import::Source as Server,
     limits::{SENTINEL_PORT, SERVER_PORT},
 };
 
 /// Most Sentinels that can be named. Each one that is silent costs time.
 const SENTINELS_MAX: usize = 16;
 
-/// Where the data is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Origin {
-    Server(Source),
-    /// A file or folder on this unit.
-    File(PathBuf),
-    /// The same in the bucket of the store.
-    Object(String),
-}
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ImportRequest {
-    pub origin: Origin,
+    pub source: Source,
     pub secret: Option<String>,
     pub replace: bool,
     pub missing_writes: bool,
-    pub follow: bool,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Server(source) => source.fmt(f),
-            Self::File(path) => path.display().fmt(f),
-            Self::Object(name) => name.fmt(f),
-        }
-    }
 }
 
 fn text<'a>(parameters: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
@@ -56,13 +34,16 @@ pub(super) fn is(parameters: &Map<String, Value>, name: &str) -> bool {
 
 impl ImportRequest {
     pub fn read(parameters: &Map<String, Value>) -> Result<Self, String> {
-        let origin = match ["host", "file", "object"].map(|name| text(parameters, name)) {
-            [Some(hosts), None, None] => Origin::Server(source(hosts, parameters)?),
-            [None, Some(file), None] if file.starts_with('/') => Origin::File(file.into()),
+        let source = match ["host", "file", "object"].map(|name| text(parameters, name)) {
+            [Some(hosts), None, None] if is(parameters, "follow") => {
+                Source::Stream(server(hosts, parameters)?)
+            }
+            [Some(hosts), None, None] => Source::Server(server(hosts, parameters)?),
+            [None, Some(file), None] if file.starts_with('/') => Source::File(file.into()),
             [None, Some(_), None] => {
                 return Err("parameter `file` must be a path that begins with /".to_owned());
             }
-            [None, None, Some(object)] => Origin::Object(object.trim_matches('/').to_owned()),
+            [None, None, Some(object)] => Source::Object(object.trim_matches('/').to_owned()),
             [None, None, None] => {
                 return Err(
                     "parameter `host` is missing; for a file, give `file` or `object`".to_owned(),
@@ -85,22 +66,21 @@ impl ImportRequest {
         let given = of_servers
             .into_iter()
             .find(|name| is(parameters, name) || text(parameters, name).is_some());
-        if let (Some(name), Origin::File(_) | Origin::Object(_)) = (given, &origin) {
+        if let (Some(name), Source::File(_) | Source::Object(_)) = (given, &source) {
             return Err(format!(
                 "parameter `{name}` is for a server, not for a file"
             ));
         }
         Ok(Self {
-            origin,
+            source,
             secret: text(parameters, "secret").map(str::to_owned),
             replace: is(parameters, "replace"),
             missing_writes: is(parameters, "allow-missing-writes"),
-            follow: is(parameters, "follow"),
         })
     }
 }
 
-fn source(hosts: &str, parameters: &Map<String, Value>) -> Result<Source, String> {
+fn server(hosts: &str, parameters: &Map<String, Value>) -> Result<Server, String> {
     let sentinel = text(parameters, "sentinel").map(str::to_owned);
     let port = |name: &str, default| match parameters.get(name) {
         None | Some(Value::Null) => Ok(default),
@@ -139,7 +119,7 @@ fn source(hosts: &str, parameters: &Map<String, Value>) -> Result<Source, String
         })?;
     }
     let any_name = is(parameters, "tls-any-name");
-    Ok(Source {
+    Ok(Server {
         hosts: hosts.into_iter().map(str::to_owned).collect(),
         port,
         sentinel,
@@ -182,7 +162,7 @@ mod tests {
             ),
         ] {
             let read = ImportRequest::read(parameters.as_object().unwrap());
-            let found = read.map_or_else(|why| why, |it| it.origin.to_string());
+            let found = read.map_or_else(|why| why, |it| it.source.to_string());
             assert!(found.contains(expected), "{parameters}: {found}");
         }
     }

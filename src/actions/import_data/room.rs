@@ -1,6 +1,6 @@
 //! Refuses an import that would be wrong or would not fit, before it begins.
 
-use crate::daemons::backups::memory_of;
+use crate::{daemons::transfer::source::Source, data::memory::memory_of};
 use planner::bytes;
 use valkey::import::DataFacts;
 use workload::{Workload, limits::FREE_SPACE_MARGIN_BYTES};
@@ -43,7 +43,8 @@ fn refusal(
     ours: &DataFacts,
     memory_bytes: Option<u64>,
 ) -> Option<String> {
-    let host = &request.origin;
+    let host = &request.source;
+    let is_live = matches!(host, Source::Stream(_));
     if from.in_cluster {
         return Some(format!(
             "{host} is part of a cluster and has only a part of its data"
@@ -54,7 +55,7 @@ fn refusal(
             "{host} does not have all of its data: it is still loading or restoring, or is not connected to its primary"
         ));
     }
-    if from.total() == 0 && !request.follow {
+    if from.total() == 0 && !is_live {
         return Some(format!("{host} has no keys"));
     }
     if ours.total() > 0 && !request.replace {
@@ -64,7 +65,7 @@ fn refusal(
         ));
     }
     let memory = memory_of(ours, memory_bytes);
-    let room = if request.follow {
+    let room = if is_live {
         memory.room_to_follow_bytes(from.data_bytes())
     } else {
         memory.room_beside_bytes(from.data_bytes())

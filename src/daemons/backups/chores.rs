@@ -21,11 +21,11 @@ use workload::{Scratch, machine::now};
 
 use super::{
     create, drill,
-    service::{Setup, Worker, text_of},
+    worker::{Setup, Worker, text_of},
 };
 
 /// Does the chores until the future is dropped. The first backup is due at `since`.
-pub(super) async fn run(worker: &Worker, since: Timestamp) {
+pub(crate) async fn run(worker: &Worker, since: Timestamp) {
     Scratch::remove(&worker.workload);
     let mut backoff = Backoff::new(BACKUP_PAUSE_MIN, BACKUP_RETRY_MAX);
     loop {
@@ -118,7 +118,7 @@ async fn round(worker: &Worker, since: Timestamp) -> anyhow::Result<Duration> {
 
 /// Aborts the uploads of this unit, which must not be making a backup, and those that other units have abandoned.
 /// Returns their number.
-pub(super) async fn abort_uploads(setup: &Setup, catalog: &Catalog) -> Result<usize, StoreError> {
+pub(crate) async fn abort_uploads(setup: &Setup, catalog: &Catalog) -> Result<usize, StoreError> {
     let mut aborted = 0;
     for backup in catalog.backups.iter().filter(|it| it.bytes.is_none()) {
         let is_own =
@@ -133,7 +133,7 @@ pub(super) async fn abort_uploads(setup: &Setup, catalog: &Catalog) -> Result<us
 }
 
 /// Deletes the copy of an interrupted restore, whose unit may be lost.
-pub(super) async fn clear_primary(worker: &Worker) {
+pub(crate) async fn clear_primary(worker: &Worker) {
     if let Ok((primary, _)) = worker.primary().await
         && let Err(error) = DataClient::of_server(&primary).clear_remains().await
     {

@@ -22,10 +22,10 @@ use valkey::{
 };
 use workload::machine::now;
 
-use super::service::{Worker, leads};
+use super::worker::{Worker, leads};
 
 /// Returns the hosts that may give a snapshot, sorted: the replicas in sync, or the primary if it has none at all.
-pub(super) fn sources(primary: &ServerClient, info: &ServerInfo) -> Vec<String> {
+pub(crate) fn sources(primary: &ServerClient, info: &ServerInfo) -> Vec<String> {
     let replicas = info.replicas.iter().filter(|it| it.is_streaming());
     if info.replicas.is_empty() {
         return vec![primary.endpoint().host().to_owned()];
@@ -166,7 +166,7 @@ impl Transfer {
 }
 
 /// Makes a backup and returns its id. After a failure, `chores` aborts the upload.
-pub(super) async fn run(worker: &Worker, occasion: Occasion) -> anyhow::Result<Timestamp> {
+pub(crate) async fn run(worker: &Worker, occasion: Occasion) -> anyhow::Result<Timestamp> {
     let (mut server, mut info) = source(worker, occasion).await?;
     let setup = worker.setup();
     let store = setup.store.patient()?;

@@ -11,9 +11,9 @@ use valkey::{
 use workload::{Scratch, machine::now};
 
 use super::{
+    download::{Download, PARTIAL, mismatch},
     fit::{self, Fit},
-    restore::{Download, PARTIAL, mismatch},
-    service::{Worker, text_of},
+    worker::{Worker, text_of},
 };
 
 /// Verifies a backup and records the result next to it. Returns how it can be restored, or why not.
@@ -21,7 +21,7 @@ use super::{
 /// # Errors
 ///
 /// When the drill could not take place, which says nothing about the backup.
-pub(super) async fn run(
+pub(crate) async fn run(
     worker: &Worker,
     store: &Store,
     backup: &Backup,
@@ -81,7 +81,7 @@ async fn room_for(worker: &Worker, backup: &Backup, content: &Summary) -> Option
 }
 
 /// Returns how much memory the local server leaves for the data of a throw-away server, in bytes.
-pub(super) async fn free_memory(worker: &Worker) -> anyhow::Result<u64> {
+pub(crate) async fn free_memory(worker: &Worker) -> anyhow::Result<u64> {
     let setup = worker.setup();
     let used = worker
         .server(&setup.address)

@@ -1,20 +1,23 @@
 //! Finds out how a snapshot could replace the primary's data. Restores act on that, and drills report it.
 
-use crate::data::backup_files::{Closure, File as _};
+use crate::data::{
+    backup_files::{Closure, File as _},
+    memory::memory_of,
+};
 use backup::Facts;
 use planner::{
     bytes,
     numbers::copies::{Memory, Way},
 };
 use valkey::{
-    import::{DataClient, DataFacts, ImportError, memory_limit},
+    import::{DataClient, ImportError},
     rdb::Summary,
 };
 
-use super::service::Worker;
+use super::worker::Worker;
 
 /// How a snapshot can be restored at present.
-pub(super) struct Fit {
+pub(crate) struct Fit {
     pub way: Way,
     /// What rules out a better way, and what to do about it.
     pub obstacle: String,
@@ -23,20 +26,8 @@ pub(super) struct Fit {
     pub data_bytes: u64,
 }
 
-/// Describes the memory of a primary on a machine or in a container of this size.
-pub(crate) fn memory_of(primary: &DataFacts, machine_bytes: Option<u64>) -> Memory {
-    let max_memory = Some(primary.limit_bytes).filter(|it| *it > 0);
-    Memory {
-        limit_bytes: memory_limit(primary.limit_bytes, machine_bytes).unwrap_or(u64::MAX),
-        ceiling_bytes: max_memory.or(machine_bytes).unwrap_or(u64::MAX),
-        used_bytes: primary.counted_bytes(),
-        data_bytes: primary.data_bytes(),
-        backlog_growth_bytes: primary.backlog_growth_bytes,
-    }
-}
-
 /// Assesses a snapshot with this content and description.
-pub(super) async fn assess(
+pub(crate) async fn assess(
     worker: &Worker,
     target: &DataClient,
     content: &Summary,

@@ -32,7 +32,7 @@ use valkey::{
 };
 use workload::{Backend as _, DataFile, machine::now};
 
-use super::service::{Worker, leads};
+use super::worker::{Worker, leads};
 
 const PART: u64 = PART_BYTES as u64;
 
@@ -150,7 +150,7 @@ impl Drop for Shipment {
 }
 
 /// Ships logs until the future is dropped.
-pub(super) async fn run(worker: &Worker) {
+pub(crate) async fn run(worker: &Worker) {
     let (start, mut started) = mpsc::unbounded_channel();
     let uploads = async {
         let mut running = FuturesUnordered::new();

@@ -1,4 +1,4 @@
-//! Metrics of an import that follows its source. Only the primary has them, and only meanwhile.
+//! Metrics of a live import. Only the primary has them, and only meanwhile.
 
 use crate::data::import_files::ImportState;
 

@@ -1,5 +1,5 @@
 //! Shuts the clients of the local server out while a restore in place or an import changes its data, and lifts `maxmemory` so that
-//! nothing is evicted. For a live move, it also sets `import-mode`, so that nothing expires.
+//! nothing is evicted. For a live import, it also sets `import-mode`, so that nothing expires.
 //!
 //! These changes are only in the server's memory. The [`Closure`] is written before them and removed after them.
 
@@ -74,8 +74,11 @@ async fn close(workload: &Workload, answer: &Answer, known: Option<Closure>) -> 
     if info.max_memory_bytes > 0 {
         closure.max_memory_bytes = info.max_memory_bytes;
     }
-    if let Ok(Some(record)) = client.current_move().await {
-        closure.import_mode |= record.import_mode.is_some() && has_import_mode(info.version);
+    if !closure.import_mode
+        && has_import_mode(info.version)
+        && let Ok(Some(record)) = client.current_move().await
+    {
+        closure.import_mode = record.import_mode.is_some();
     }
     if known.as_ref() != Some(&closure) {
         closure.write(workload).await?;

@@ -1,4 +1,4 @@
-//! An import that follows its source, through everything that can happen meanwhile.
+//! A live import, through everything that can happen meanwhile.
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -60,6 +60,43 @@ fn the_newest_valkey_does_so_with_true_times() {
     }
 }
 
+#[test]
+fn true_times_survive_a_crash_of_the_primary() {
+    let model = Model::with_newest().awaiting_failover().with_units(3);
+    model.settled(3, A_UNIT * 2);
+    let source = Foreign::start(&model, &server_program(), 6390, "");
+    let old = &mut source.wire(&model);
+    let mut writers = Writers::on_server(&model, source.address);
+    done(&model, &source.import("follow=true"));
+    in_sync(&model, old);
+
+    // The key has its first time here while the units change roles. The write that extends it arrives afterwards.
+    let lost = model.unit(&primary(&model));
+    run(old, "SET saved 1 PX 3000");
+    model.wait_until("the replicas have the key", A_UNIT, || {
+        let have = model.units().into_iter().all(|unit| {
+            run(&mut model.server(unit.address).unwrap(), "EXISTS saved") == Reply::Number(1)
+        });
+        have.then_some(()).ok_or(String::new())
+    });
+    model.handle(&["kill", &lost.name]);
+    assert_eq!(run(old, "PEXPIRE saved 90000000"), Reply::Number(1));
+    model.promoted(&lost);
+    model.handle(&["reboot", &lost.name]);
+    in_sync(&model, old);
+    let expiry = "PEXPIRETIME saved";
+    assert_eq!(run(&mut here(&model), expiry), run(old, expiry));
+
+    writers.finish();
+    done(&model, "complete-import");
+    let settled = model.settled(3, A_UNIT * 2);
+    expect_same(&model, old);
+    assert_eq!(info(old, "sync_full"), "1");
+    writers
+        .verify(&model, settled.primary.address)
+        .expect_nothing_lost();
+}
+
 fn move_through_interruptions(model: &Model) {
     with_user(model);
     model.settled(2, A_UNIT);
@@ -67,13 +104,13 @@ fn move_through_interruptions(model: &Model) {
     let old = &mut source.wire(model);
     write_large_values(old);
     let mut writers = Writers::on_server(model, source.address);
-    refused(model, "complete-import", "no import follows");
+    refused(model, "complete-import", "there is no live import");
     done(model, &source.import("follow=true"));
     assert!(!is_open(model));
     refused(
         model,
         &source.import("follow=true"),
-        "an import follows its source",
+        "a live import is running",
     );
     in_sync(model, old);
     refused(model, "complete-import", "still accepts writes");

@@ -1,4 +1,4 @@
-//! The copy of a live move may be the last one.
+//! The copy of a live import may be the last one.
 
 use rustix::process::Signal;
 use testkit::{

@@ -94,7 +94,7 @@ impl Memory {
         usual.max(if is_own { self.ceiling_bytes } else { 0 })
     }
 
-    /// Returns the memory that is available for an import that follows its source. Nothing may be evicted at its end.
+    /// Returns the memory that is available for a live import. Nothing may be evicted at its end.
     #[must_use]
     pub fn room_to_follow_bytes(&self, data_bytes: u64) -> u64 {
         let emptied = Self {

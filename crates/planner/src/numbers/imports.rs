@@ -1,4 +1,4 @@
-//! Decides whether a live move has all of its source's data, and whether a new copy may replace a complete one.
+//! Decides whether a live import has all of its source's data, and whether a new copy may replace a complete one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,7 @@ impl Comparison {
     }
 }
 
-/// What is known when the copy of a live move cannot go on from its position.
+/// What is known when the copy of a live import cannot go on from its position.
 #[derive(Debug, Clone, Copy)]
 pub struct Break {
     /// Whether the source still has the history of the copy. A restart begins another one, with or without all writes.

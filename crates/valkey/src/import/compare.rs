@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use redis::{Pipeline, Value, cmd, pipe};
 
-use super::{DataClient, ImportError, copy::bytes_of, translate::is_internal};
+use super::{DataClient, ImportError, scan::bytes_of, translate::is_internal};
 use crate::ValkeyError;
 use crate::connection::{list_of, number_of, text_of};
 use crate::limits::{FOLLOW_SAMPLE_KEYS, IMPORT_ANSWER_BYTES_MAX, IMPORT_CALL_LIMIT};

@@ -8,7 +8,7 @@ use std::cell::Cell;
 
 use redis::{Value, cmd, pipe};
 
-use super::{DataClient, ImportError, copy::bytes_of};
+use super::{DataClient, ImportError, scan::bytes_of};
 use crate::connection::{list_of, text_of};
 use crate::fields::Fields;
 use crate::limits::{IMPORT_ANSWER_BYTES_MAX, IMPORT_KEYS_MAX, RDB_PIECE_ELEMENTS};

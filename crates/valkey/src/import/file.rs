@@ -69,7 +69,7 @@ impl FileContent {
             summary.is_partial = !matches!(name, "DEL" | "UNLINK");
         }
         // The commands may have begun another copy, and have held times of their own.
-        summary.is_moved_copy = false;
+        summary.is_imported_copy = false;
         self.commands += 1;
         Ok(())
     }
@@ -108,7 +108,7 @@ impl Import<'_, Summary> {
     ) -> Result<u64, ImportError> {
         file.accept_log();
         file.times = match content.commands {
-            0 if content.snapshot.is_moved_copy => Times::Released,
+            0 if content.snapshot.is_imported_copy => Times::Released,
             0 => Times::True,
             // A later command may give more time to a key that would have expired by now.
             _ => Times::Held,

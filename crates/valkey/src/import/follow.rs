@@ -12,7 +12,7 @@ use redis::{Pipeline, pipe};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::expiry::{self, Times, has_import_mode};
-use super::loader::Loader;
+use super::loader::load;
 use super::memory::value_bytes_max;
 use super::moves::emptying;
 use super::replay::{Place, Replay};
@@ -26,7 +26,7 @@ use crate::limits::{
     IMPORT_KEYS_MAX, RESTORE_BATCH_BYTES,
 };
 use crate::link::{ANY_FORMAT, Link, NO_PORT};
-use crate::rdb::Reader;
+use crate::rdb::{Piece, Reader};
 
 /// How far the current attempt has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -169,15 +169,14 @@ impl InPlace<'_> {
             },
         ));
         snapshot.times = record.times();
-        let (mut loader, mut keys) = (Loader::new(&staging, false).await?, 0);
-        while let Some(piece) = snapshot.next().await? {
-            if !is_internal(&piece.key) {
-                loader.put(&piece).await?;
-                keys += u64::from(!piece.continues);
-                progress.set(Progress::Copied(keys));
-            }
-        }
-        loader.flush().await?;
+        let mut keys = 0;
+        let count = async |piece: &Piece| {
+            let is_data = !is_internal(&piece.key);
+            keys += u64::from(is_data && !piece.continues);
+            progress.set(Progress::Copied(keys));
+            is_data
+        };
+        load(&staging, &mut snapshot, false, count).await?;
         let mut functions = pipe();
         functions
             .cmd("FUNCTION")

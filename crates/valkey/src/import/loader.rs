@@ -9,7 +9,7 @@ use super::{
     staging::{Batch, Staging},
 };
 use crate::Version;
-use crate::rdb::{Piece, key_name};
+use crate::rdb::{Piece, Reader, key_name};
 
 /// Holds a piece of a large value within one transaction.
 pub(super) const PIECE: &str = "__valkey-operator__:piece";
@@ -84,8 +84,36 @@ pub(super) fn lacks_database(database: u64) -> ImportError {
     ))
 }
 
-/// Writes pieces to a copy.
-pub(super) struct Loader<'s> {
+/// The values of a source, in pieces: from a server's keys, from its replication stream or from a file.
+pub(super) trait Pieces {
+    /// Returns the next piece; `None` at the end.
+    async fn next_piece(&mut self) -> Result<Option<Piece>, ImportError>;
+}
+
+impl Pieces for Reader<'_> {
+    async fn next_piece(&mut self) -> Result<Option<Piece>, ImportError> {
+        Ok(self.next().await?)
+    }
+}
+
+/// Writes those pieces of a source to a copy that are `wanted`. With `replaces`, a key may come twice.
+pub(super) async fn load(
+    staging: &Staging<'_>,
+    source: &mut impl Pieces,
+    replaces: bool,
+    mut wanted: impl AsyncFnMut(&Piece) -> bool,
+) -> Result<(), ImportError> {
+    let mut loader = Loader::new(staging, replaces).await?;
+    while let Some(piece) = source.next_piece().await? {
+        if wanted(&piece).await {
+            loader.put(&piece).await?;
+        }
+    }
+    loader.flush().await
+}
+
+/// Gathers pieces into transactions.
+struct Loader<'s> {
     staging: &'s Staging<'s>,
     batch: Batch,
     /// Whether a key can come twice, as it can with `SCAN`.
@@ -96,7 +124,7 @@ pub(super) struct Loader<'s> {
 }
 
 impl<'s> Loader<'s> {
-    pub(super) async fn new(staging: &'s Staging<'s>, replaces: bool) -> Result<Self, ImportError> {
+    async fn new(staging: &'s Staging<'s>, replaces: bool) -> Result<Self, ImportError> {
         Ok(Self {
             staging,
             batch: staging.batch(),
@@ -106,7 +134,7 @@ impl<'s> Loader<'s> {
         })
     }
 
-    pub(super) async fn put(&mut self, piece: &Piece) -> Result<(), ImportError> {
+    async fn put(&mut self, piece: &Piece) -> Result<(), ImportError> {
         if piece.has_field_expiry && !self.expires_fields {
             return Err(needs_valkey_9(piece.database, &piece.key));
         }
@@ -137,7 +165,7 @@ impl<'s> Loader<'s> {
         }
     }
 
-    pub(super) async fn flush(&mut self) -> Result<(), ImportError> {
+    async fn flush(&mut self) -> Result<(), ImportError> {
         let batch = std::mem::replace(&mut self.batch, self.staging.batch());
         self.staging.send(batch).await
     }

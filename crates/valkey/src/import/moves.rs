@@ -1,4 +1,4 @@
-//! The record of an import that follows its source, and the steps that begin and end one.
+//! The record of a live import, and the steps that begin and end one.
 //!
 //! The record is a key in database 0, and each transaction of followed writes also writes the position into it. So any
 //! server that becomes the primary knows exactly which of the source's writes it has, and goes on from there.
@@ -40,7 +40,7 @@ for i, key in ipairs(KEYS) do
 end
 return 1";
 
-/// An import that follows its source. It has no secrets.
+/// A live import. It has no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     /// The server that it follows.
@@ -116,7 +116,7 @@ pub struct Position {
 }
 
 impl Move {
-    /// Returns the record with which a live move begins.
+    /// Returns the record with which a live import begins.
     #[must_use]
     pub const fn new(
         source: Source,
@@ -145,6 +145,15 @@ impl Move {
     pub const fn position(&self) -> Option<&Position> {
         match &self.phase {
             Phase::Following(position) => Some(position),
+            _ => None,
+        }
+    }
+
+    /// Returns why the import does not go on by itself, if it has stopped.
+    #[must_use]
+    pub fn stopped(&self) -> Option<&str> {
+        match (&self.phase, &self.halted) {
+            (Phase::Failed(why), _) | (Phase::Following(_), Some(why)) => Some(why),
             _ => None,
         }
     }
@@ -212,7 +221,7 @@ async fn read(connection: &Connection) -> Result<Option<Move>, ValkeyError> {
     reason = "each command can fail with any `ValkeyError`"
 )]
 impl ServerClient {
-    /// Returns the import that follows its source, if there is one. The connection must use database 0.
+    /// Returns the live import, if there is one. The connection must use database 0.
     pub async fn current_move(&self) -> Result<Option<Move>, ValkeyError> {
         read(self.connection()).await
     }
@@ -223,7 +232,7 @@ impl ServerClient {
     reason = "each step can fail with any `ImportError`"
 )]
 impl InPlace<'_> {
-    /// Returns the import that follows its source, if there is one.
+    /// Returns the live import, if there is one.
     pub async fn current_move(&self) -> Result<Option<Move>, ImportError> {
         self.target().select(0).await?;
         Ok(read(&self.target().connection).await?)

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use redis::{Pipeline, cmd};
 
-use super::copy::unfit;
 use super::expiry::{self, Times};
 use super::loader::{self, expires_fields, lacks_database, needs_valkey_9};
 use super::memory::too_large;
 use super::moves::around_own_keys;
+use super::scan::unfit;
 use super::translate::{Refusal, Terms, is_internal, key_of, number, upper};
 use super::{DataClient, ImportError, MARK};
 use crate::commands::Command;
@@ -114,7 +114,7 @@ impl Replay {
             Refusal::Unknown => None,
         };
         ImportError::Unfit(format!(
-            "the source ran {}, which this Valkey cannot repeat: stop using that there, or import a snapshot or a plain copy",
+            "the source ran {}, which this Valkey cannot repeat: stop using that there, or import a snapshot or a plain import",
             self.describe(command, option)
         ))
     }

@@ -7,7 +7,7 @@ use tokio::net::UnixStream;
 
 use super::{
     DataClient, ImportError,
-    loader::{Loader, PIECE},
+    loader::{PIECE, load},
     staging::Staging,
 };
 use crate::connection::{Connection, number_of};
@@ -41,13 +41,8 @@ pub(super) async fn copy(
     content: &Summary,
     snapshot: &mut Reader<'_>,
 ) -> Result<(), ImportError> {
-    let mut loader = Loader::new(staging, false).await?;
-    while let Some(piece) = snapshot.next().await? {
-        if content.keys.contains_key(&piece.database) {
-            loader.put(&piece).await?;
-        }
-    }
-    loader.flush().await?;
+    let is_data = async |piece: &Piece| content.keys.contains_key(&piece.database);
+    load(staging, snapshot, false, is_data).await?;
     if snapshot.summary != *content {
         return Err(ImportError::Disturbed("the snapshot was replaced"));
     }

@@ -94,8 +94,8 @@ pub struct Summary {
     pub has_module_types: bool,
     /// Whether it was made in the middle of a restore in place, and so has only a part of the data.
     pub is_partial: bool,
-    /// Whether it has the complete copy of a live move, although it is partial by its keys. Its times may be held.
-    pub is_moved_copy: bool,
+    /// Whether it has the complete copy of a live import, although it is partial by its keys. Its times may be held.
+    pub is_imported_copy: bool,
     /// Whether it was written as the beginning of an append-only file.
     pub begins_log: bool,
     /// Whether that file has the later writes in other files.
@@ -408,7 +408,7 @@ impl<'a> Reader<'a> {
         };
         if piece.key == MOVE.as_bytes() && (piece.database, piece.kind) == (0, values::STRING) {
             let record = serde_json::from_slice::<Move>(&self.text().await?);
-            self.summary.is_moved_copy = record.is_ok_and(|it| it.is_complete());
+            self.summary.is_imported_copy = record.is_ok_and(|it| it.is_complete());
             return Ok(Some(piece));
         }
         self.with_value(piece).await.map(Some)

@@ -1,4 +1,4 @@
-//! A live move means here what it meant on the source: random sequences of all write commands go to a source, and the
+//! A live import means here what it meant on the source: random sequences of all write commands go to a source, and the
 //! copy is compared with a replica of the source's own version. `DIFFERENTIAL_SEED` chooses other sequences.
 
 #![allow(
@@ -197,7 +197,7 @@ fn what_cannot_be_repeated_is_named_with_command_key_and_remedy_and_is_in_the_gu
         let error = error_after(&source, &[], example);
         for part in name
             .split(' ')
-            .chain(["the key `odd` of database 0", "a plain copy"])
+            .chain(["the key `odd` of database 0", "a plain import"])
         {
             assert!(error.contains(part), "{name}: {error}");
         }

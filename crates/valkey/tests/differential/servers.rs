@@ -1,4 +1,4 @@
-//! A source, its replica, and a server that follows it by a live move.
+//! A source, its replica, and a server that follows it by a live import.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Begins, completes and cancels an import that follows its source. The backup service does the work in between.
+//! Begins, completes and cancels a live import. The backup service does the work in between.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,11 +13,12 @@ use tokio::time::sleep;
 
 use crate::{
     actions::answer::Answer,
-    daemons::backups::{finish_import, memory_of},
+    daemons::transfer::{live::completion, preserve},
     data::{
         backup_files::File as _,
         import_files::{ImportState, describe},
-        preserve, shut_out,
+        memory::memory_of,
+        shut_out,
     },
     unit::{
         context::Context,
@@ -40,7 +41,7 @@ use super::{
     room,
 };
 
-const NONE: &str = "no import follows its source: begin one with import-data follow=true";
+const NONE: &str = "there is no live import: begin one with import-data follow=true";
 
 impl Primary<'_> {
     async fn with_replicas(&self) -> anyhow::Result<Vec<ServerClient>> {
@@ -196,7 +197,7 @@ pub(crate) async fn complete(
             .tell(&format!("{percent} % of the keys have their expiry back"))
             .await;
     };
-    finish_import(&claim, &primary.writer, &last, show)
+    completion::finish(&claim, &primary.writer, &last, show)
         .await
         .context("the data is complete, and the unit goes on opening the application")?;
     primary.await_open().await;
@@ -362,7 +363,7 @@ pub(crate) async fn cancel(
     let mut preserved = None;
     if record.is_complete() && !is_forced && primary.target.content().await?.total() > 0 {
         let path = claim
-            .holding(preserve::moved_copy(
+            .holding(preserve::live_copy(
                 primary.workload,
                 &primary.target,
                 &record,

@@ -22,10 +22,10 @@ use valkey::{
     rdb::{Reader, Summary},
 };
 
-use super::{
+use crate::daemons::backups::{
+    download::Download,
     fit::Fit,
-    restore::{self, Download},
-    service::{Worker, text_of},
+    worker::{Worker, text_of},
 };
 
 /// Replaces the data with a snapshot that has been checked. Returns the end of the report.
@@ -66,7 +66,7 @@ pub(super) async fn replace(
     worker.progress("letting clients in");
     await_open(&servers).await;
 
-    let mut report = restore::report(loaded.total(), parse_id(&previous));
+    let mut report = super::report(loaded.total(), parse_id(&previous));
     // The data is restored, whether or not the primary still answers.
     let now = target.content().await.unwrap_or_else(|_| loaded.clone());
     match now.evicted_keys.saturating_sub(loaded.evicted_keys) {
@@ -88,7 +88,7 @@ pub(super) async fn replace(
 
 /// Backs up the present data, and reads that backup, which will be its only copy. Returns its id, or nothing without data.
 async fn preserve(worker: &Worker, target: &DataClient) -> anyhow::Result<String> {
-    let Some(id) = restore::preserve(worker, target).await? else {
+    let Some(id) = super::preserve(worker, target).await? else {
         return Ok(String::new());
     };
     let checked = async {
@@ -110,7 +110,7 @@ async fn find(worker: &Worker, id: &str) -> anyhow::Result<(Store, Backup)> {
 }
 
 /// Undoes interrupted restores of any unit, until the future is dropped.
-pub(super) async fn recover(worker: &Worker) {
+pub(crate) async fn recover(worker: &Worker) {
     let mut backoff = Backoff::new(BACKUP_PAUSE_MIN, RESTORE_UNDO_RETRY_MAX);
     let mut pause = backoff.pause();
     loop {
@@ -139,7 +139,7 @@ async fn take_over(worker: &Worker) -> anyhow::Result<()> {
     let Ok((primary, _)) = worker.primary().await else {
         return Ok(());
     };
-    // An import that follows its source goes on by itself.
+    // A live import goes on by itself.
     if primary.restore_stage().await?.is_none() || primary.current_move().await?.is_some() {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Opens the files of an import, on this unit's disk or in the store: one file, or those that a manifest lists.
+//! Opens the files of a transfer, on this unit's disk or in the store: one file, or those that a manifest lists.
 
 use std::{io, path::Path};
 
@@ -12,9 +12,9 @@ use futures::{
 use crate::data::backup_files::{File as _, Settings};
 use backup::{Store, limits::PART_BYTES};
 use valkey::aof::Manifest;
-use workload::DataFile;
+use workload::{DataFile, Workload};
 
-use super::{Primary, request::Origin};
+use super::source::Source;
 
 const MANIFEST_END: &str = ".manifest";
 
@@ -25,7 +25,7 @@ const USUAL_MANIFEST: &str = "appendonly.aof.manifest";
 const PART_ENDS: [&str; 3] = [".base.rdb", ".base.aof", ".incr.aof"];
 
 /// Says what to do about a file that is only a part.
-pub(super) const ONLY_A_PART: &str = "is only a part of an append-only file: give the whole folder `appendonlydir`, with its manifest";
+pub(crate) const ONLY_A_PART: &str = "is only a part of an append-only file: give the whole folder `appendonlydir`, with its manifest";
 
 /// Where the files are.
 enum Folder {
@@ -41,19 +41,19 @@ struct Part {
     file: Option<DataFile>,
 }
 
-/// The open files of an import, in the order in which a server loads them.
-pub(super) struct Parts {
+/// The open files, in the order in which a server loads them.
+pub(crate) struct Files {
     folder: Folder,
-    files: Vec<Part>,
+    parts: Vec<Part>,
     pub has_manifest: bool,
 }
 
 impl Folder {
-    async fn of(primary: &Primary<'_>, origin: &Origin, path: &str) -> anyhow::Result<Self> {
-        if !matches!(origin, Origin::Object(_)) {
+    async fn of(workload: &Workload, source: &Source, path: &str) -> anyhow::Result<Self> {
+        if !matches!(source, Source::Object(_)) {
             return Ok(Self::Disk(path.to_owned()));
         }
-        let settings = Settings::read(primary.workload).await.context(
+        let settings = Settings::read(workload).await.context(
             "there is no store for backups: add one, or copy the file to this unit and give `file`",
         )?;
         Ok(Self::Bucket(Store::open(
@@ -137,23 +137,24 @@ impl Folder {
     }
 }
 
-impl Parts {
-    pub async fn open(primary: &Primary<'_>, origin: &Origin) -> anyhow::Result<Self> {
-        let path = origin.to_string();
+impl Files {
+    /// Opens the files of a source on `unit`, which is this one.
+    pub async fn open(workload: &Workload, unit: &str, source: &Source) -> anyhow::Result<Self> {
+        let path = source.to_string();
         let path = path.trim_end_matches('/');
-        let whole = Folder::of(primary, origin, path).await?;
+        let whole = Folder::of(workload, source, path).await?;
         let (mut folder, name) = if let Some(manifest) = whole.manifest().await? {
             (whole, manifest)
         } else {
             let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-            (Folder::of(primary, origin, folder).await?, name.to_owned())
+            (Folder::of(workload, source, folder).await?, name.to_owned())
         };
-        let first = folder.open(&name).await.with_context(|| match origin {
-            Origin::Object(_) => format!("cannot find {path} in the bucket"),
-            _ => format!("cannot read {origin} on {}", primary.seen.me),
+        let first = folder.open(&name).await.with_context(|| match source {
+            Source::Object(_) => format!("cannot find {path} in the bucket"),
+            _ => format!("cannot read {source} on {unit}"),
         })?;
         if PART_ENDS.iter().any(|end| name.ends_with(end)) {
-            bail!("{origin} {ONLY_A_PART}");
+            bail!("{source} {ONLY_A_PART}");
         }
         let has_manifest = name.ends_with(MANIFEST_END);
         let parts = if has_manifest {
@@ -166,21 +167,39 @@ impl Parts {
         }
         Ok(Self {
             folder,
-            files: parts,
+            parts,
             has_manifest,
         })
     }
 
+    /// Uses a file that is open already.
+    pub fn of_one(file: DataFile) -> io::Result<Self> {
+        let part = Part {
+            name: String::new(),
+            bytes: file.bytes()?,
+            file: Some(file),
+        };
+        Ok(Self {
+            folder: Folder::Disk(String::new()),
+            parts: vec![part],
+            has_manifest: false,
+        })
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.parts.iter().map(|part| part.bytes).sum()
+    }
+
     /// Returns the bytes of all files in a row.
     pub fn bytes(&self) -> LocalBoxStream<'_, io::Result<Bytes>> {
-        stream::iter(&self.files)
+        stream::iter(&self.parts)
             .flat_map(|part| self.folder.read(part))
             .boxed_local()
     }
 
     /// Names a place in these bytes.
     pub fn place(&self, mut offset: u64) -> String {
-        let mut parts = self.files.iter().peekable();
+        let mut parts = self.parts.iter().peekable();
         while let Some(part) = parts.next() {
             if offset < part.bytes || parts.peek().is_none() {
                 return format!("at byte {offset} of {}", part.name);
