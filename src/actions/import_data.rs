@@ -80,11 +80,14 @@ impl<'a> Primary<'a> {
             .as_ref()
             .context("the internal users' passwords have not been created yet")?;
         let writer = server_client(&ctx.juju.address, credentials).await?;
+        let server = server_client(&ctx.juju.address, credentials).await?;
+        // A large value on the other connection makes the server close all that it can.
+        server.exempt_from_eviction().await?;
         Ok(Self {
             ctx,
             seen,
             workload: ctx.workload.as_ref().context("there is no storage")?,
-            server: server_client(&ctx.juju.address, credentials).await?,
+            server,
             target: DataClient::of_server(&writer),
             writer,
         })

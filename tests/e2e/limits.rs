@@ -7,9 +7,12 @@ use std::{
 };
 
 use testkit::{
+    foreign::{self, Foreign, info},
     hooks::{hook, notes, says},
     model::{A_UNIT, Model, Unit},
     rescue::storage,
+    stores::{act, service_process},
+    valkey_cluster::server_program,
 };
 
 /// A control group for this process and all that it starts. Each test of its tier has a process of its own.
@@ -46,6 +49,11 @@ impl Group {
         )
         .unwrap();
         group
+    }
+
+    /// Takes a process out of the group.
+    fn release(&self, process: impl ToString) {
+        fs::write(self.before.join("cgroup.procs"), process.to_string()).unwrap();
     }
 
     fn set(&self, mib: u64) {
@@ -194,4 +202,59 @@ fn a_leader_whose_disk_hangs_does_not_stay_active() {
     });
     run("fsfreeze", &["-u"], &disk.0);
     model.settled(1, A_UNIT);
+}
+
+#[test]
+fn an_import_passes_its_largest_value_through_a_small_container_and_refuses_a_larger_one() {
+    // As in a pod, only the charm's processes share the limit.
+    let group = Group::enter(1024);
+    let model = Model::new();
+    model.deploy(1, &[("maxmemory", "900mb")]);
+    let unit = model.settled(1, A_UNIT).primary;
+    group.release(model.server_process(unit.address));
+    group.release(std::process::id());
+    let settings = "rdbcompression no\nclient-output-buffer-limit replica 0 0 0";
+    let source = Foreign::start(&model, &server_program(), 6390, settings);
+    let old = &mut source.wire(&model);
+    let value = |key: &str, mib: u64| format!("SETRANGE {key} {} x", (mib << 20) - 1);
+    let has = |key: &str| {
+        model.wait_until(&format!("{key} has arrived"), A_UNIT * 2, || {
+            let length = model
+                .server(unit.address)
+                .and_then(|mut it| it.call(&["STRLEN", key]));
+            let length = length.map_err(|it| it.to_string())?.to_string();
+            (length == (137 << 20).to_string())
+                .then_some(())
+                .ok_or(length)
+        });
+    };
+    let write = |key: &str, mib: usize| {
+        let mut wire = source.wire(&model);
+        wire.set_timeout(A_UNIT).unwrap();
+        let reply = wire.call(&["SET", key, &"x".repeat(mib << 20)]);
+        assert_eq!(reply.unwrap().refusal(), None);
+    };
+    foreign::run(old, &value("copied", 137));
+    act(&model, &unit.name, &source.import("")).unwrap();
+    has("copied");
+    foreign::run(&mut model.server(unit.address).unwrap(), "DEL copied");
+
+    act(&model, &unit.name, &source.import("follow=true")).unwrap();
+    says(&model, &unit.name, &["in sync"]);
+    has("copied");
+    let service = service_process(&model, &unit.name);
+    write("followed", 137);
+    has("followed");
+    write("huge", 139);
+    says(&model, &unit.name, &["has stopped", "138 MiB", "huge"]);
+    assert_eq!(service_process(&model, &unit.name), service);
+    assert_eq!(info(old, "sync_full"), "1");
+    act(&model, &unit.name, "cancel-import force=true").unwrap();
+
+    foreign::run(old, "DEL copied followed");
+    let refused = act(&model, &unit.name, &source.import("")).unwrap_err();
+    assert!(
+        refused.contains("138 MiB") && refused.contains("huge"),
+        "{refused}"
+    );
 }

@@ -384,6 +384,12 @@ impl Connection {
         &self.endpoint
     }
 
+    /// Keeps this connection open when clients together exceed the memory for their buffers.
+    pub(super) async fn exempt_from_eviction(&self) -> Result<(), ValkeyError> {
+        let exempt = cmd("CLIENT").arg("NO-EVICT").arg("on").to_owned();
+        self.ask("CLIENT NO-EVICT", &exempt).await.map(drop)
+    }
+
     /// Sends a command and waits [`COMMAND_TIMEOUT`] for its answer.
     pub(super) async fn ask(&self, name: &'static str, cmd: &Cmd) -> Result<Value, ValkeyError> {
         self.ask_within(name, cmd, COMMAND_TIMEOUT).await

@@ -476,7 +476,8 @@ pub const FOLLOW_SAMPLE_KEYS: usize = 200;
 pub(crate) const IMPORT_MEMORY_RESERVE_BYTES: u64 = 192 * 1024 * 1024;
 
 /// How often a value is in memory on its way: as it arrives, as a piece, as a command, encoded, and in the socket's buffer.
-pub(crate) const IMPORT_VALUE_COPIES: u64 = 5;
+/// One more is for a buffer that moves while it grows.
+pub(crate) const IMPORT_VALUE_COPIES: u64 = 6;
 
 /// Values of this size are accepted however little memory there is.
 pub(crate) const IMPORT_VALUE_BYTES_MIN: u64 = 16 * 1024 * 1024;

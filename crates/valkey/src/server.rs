@@ -114,6 +114,15 @@ impl ServerClient {
             .ok_or_else(|| self.connection.misfit("INFO", "the reply has no role"))
     }
 
+    /// Keeps this connection open when clients together exceed the memory for their buffers.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ValkeyError`].
+    pub async fn exempt_from_eviction(&self) -> Result<(), ValkeyError> {
+        self.connection.exempt_from_eviction().await
+    }
+
     /// Starts a rewrite of the append-only file.
     ///
     /// # Errors

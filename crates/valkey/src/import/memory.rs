@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn the_largest_value_follows_the_memory() {
-        for (memory_mib, expected_mib) in [(0, 16), (1024, 166), (65_536, 511)] {
+        for (memory_mib, expected_mib) in [(0, 16), (1024, 138), (65_536, 511)] {
             assert_eq!(largest_value(memory_mib << 20) >> 20, expected_mib);
         }
     }

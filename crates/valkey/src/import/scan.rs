@@ -37,9 +37,13 @@ impl Pieces for Scan<'_> {
     async fn next_piece(&mut self) -> Result<Option<Piece>, ImportError> {
         loop {
             if let Some(value) = self.values.front_mut() {
-                match value.next_of_dump().await.map_err(unfit)? {
-                    None => _ = self.values.pop_front(),
-                    piece => return Ok(piece),
+                let piece = value.next_of_dump().await.map_err(unfit)?;
+                // A large value must not stay in memory once more while its piece is written.
+                if !value.has_more_of_dump() {
+                    self.values.pop_front();
+                }
+                if piece.is_some() {
+                    return Ok(piece);
                 }
             } else if let Some(keys) = self.groups.pop_front() {
                 self.read_values(&keys).await?;

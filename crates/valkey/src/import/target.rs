@@ -111,9 +111,7 @@ impl DataClient {
             self.disconnect(&writer).await?;
         }
         // A large value would exceed the memory that clients may use.
-        self.connection
-            .ask("CLIENT NO-EVICT", cmd("CLIENT").arg("NO-EVICT").arg("on"))
-            .await?;
+        self.connection.exempt_from_eviction().await?;
         Ok(self.check_values().await?)
     }
 

@@ -276,6 +276,11 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns whether a reply to `DUMP` has another piece.
+    pub(crate) const fn has_more_of_dump(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
     /// Says how far the snapshot has been read, for example up to its damage.
     #[must_use]
     pub fn place(&self) -> String {
