@@ -190,12 +190,30 @@ fn with_appendfsync_always_no_write_is_acknowledged_without_the_log() {
         through(&model, primary, &["GET", "k"]).text().unwrap(),
         "told"
     );
-    // The data of the unit that is elected goes on, so there is nothing to preserve.
+
+    // The data of the unit that is elected goes on, so there is nothing to preserve. The charm can tell that once it has
+    // pinned the files of the latest rewrite.
     let elected = gateway::durable(&model, 3).primary;
-    assert_eq!(
-        rescue::kept(&storage(&model, &elected)),
-        [] as [std::path::PathBuf; 0]
-    );
+    let folder = storage(&model, &elected);
+    model.wait_until("the present log is pinned", A_UNIT, || {
+        let manifest = |set: &str| {
+            fs::read(
+                folder
+                    .join(set)
+                    .join("appendonlydir/appendonly.aof.manifest"),
+            )
+            .ok()
+        };
+        let info = call(&model, &elected, &["INFO", "persistence"]).to_string();
+        let is_pinned = info.contains("aof_rewrite_in_progress:0")
+            && manifest("data") == manifest("kept/.held")
+            && folder.join("kept/.held/about.json").exists();
+        is_pinned.then_some(()).ok_or(info)
+    });
+    let before = rescue::kept(&folder);
+    model.lose_power();
+    assert_eq!(gateway::durable(&model, 3).primary.name, elected.name);
+    assert_eq!(rescue::kept(&folder), before);
 }
 
 #[test]
