@@ -33,7 +33,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     begin,
     data::history,
-    data::{backup_files::File as _, import_files::ImportState, shut_out},
+    data::{import_files::ImportState, shut_out},
     observe,
     pods::{self, disruption_budget, name_service},
     relations::publish,
@@ -193,7 +193,9 @@ async fn external_findings(ctx: &Context, seen: &Observation) -> pods::services:
         .wrong
         .extend(shut_out::reason(ctx).await.map(str::to_owned));
     if let Some(workload) = &ctx.workload {
-        let trouble = ImportState::read(workload).await.and_then(|it| it.trouble);
+        let trouble = ImportState::current(workload)
+            .await
+            .and_then(|it| it.trouble);
         found
             .wrong
             .extend(trouble.map(|why| format!("the import does not advance: {why}")));

@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 use super::backup_files::File;
 use crate::unit::{
     context::Context,
-    limits::{IMPORT_LAG_SHOWN, IMPORT_REASON_MAX},
+    limits::{IMPORT_LAG_SHOWN, IMPORT_REASON_MAX, IMPORT_STATE_LASTS},
 };
 use juju::{
     SecretId,
     hook_tools::{SecretContent, SecretRead, SecretRef},
 };
 use valkey::import::{Move, Phase, Secret};
+use workload::{Workload, machine};
 
 /// The login for the source. Each unit has this file during the import, so that any of them can go on as the primary.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +64,8 @@ pub(crate) struct ImportState {
     pub released_percent: Option<u64>,
     /// Why the import does not advance.
     pub trouble: Option<String>,
+    /// When the service wrote this, in seconds since the machine's boot.
+    pub at: Option<u64>,
 }
 
 impl File for ImportState {
@@ -70,6 +73,24 @@ impl File for ImportState {
 }
 
 impl ImportState {
+    /// Reads the state. If the service has not renewed it lately, that is all that it says.
+    pub async fn current(workload: &Workload) -> Option<Self> {
+        let state = Self::read(workload).await?;
+        let now = machine::running_time().as_secs();
+        // After a reboot, the time is that of the earlier boot.
+        let is_stale = (state.at).is_some_and(|at| now.abs_diff(at) > IMPORT_STATE_LASTS.as_secs());
+        if !is_stale {
+            return Some(state);
+        }
+        Some(Self {
+            trouble: Some(
+                "the backup service does not report; it hangs or has ended, or its disk is full"
+                    .to_owned(),
+            ),
+            ..Self::default()
+        })
+    }
+
     /// Returns what the status says about the progress. Each change runs a hook, so the steps are coarse.
     pub fn progress(&self) -> String {
         if let Some(percent) = self.released_percent {
@@ -103,7 +124,9 @@ pub(crate) fn describe(record: &Move, state: Option<&ImportState>) -> String {
             " (started again: it has restarted, and may have lost writes that {} has in {})",
             copy.unit, copy.path
         ),
-        _ if record.copies > 1 => " (started again: it could not continue its writes)".to_owned(),
+        _ if record.copies > 1 => {
+            " (started again: the copy could not go on from its position)".to_owned()
+        }
         _ => String::new(),
     };
     if let Some(why) = record.stopped().filter(|_| record.is_complete()) {

@@ -69,7 +69,7 @@ async fn follow_record(
     if known.as_ref() != Some(&login) {
         login.write(workload).await?;
     }
-    let state = ImportState::read(workload).await;
+    let state = ImportState::current(workload).await;
     let text = import_files::describe(&record, state.as_ref());
     Ok(Some(if record.stopped().is_some() {
         Note::blocking(text)

@@ -24,7 +24,7 @@ struct Started {
 }
 
 /// Parts of the names of settings that change during normal operation, and not by hand.
-const OPERATIONAL: [&str; 12] = [
+const OPERATIONAL: [&str; 13] = [
     valkey::durable::STATEMENT,
     valkey::durable::REQUEST,
     "auth",
@@ -36,6 +36,7 @@ const OPERATIONAL: [&str; 12] = [
     "replica-priority",
     "min-replicas",
     "appendonly",
+    "import-mode",
     // The older name of `busy-reply-threshold`.
     "lua-time-limit",
 ];
@@ -56,7 +57,8 @@ async fn changed_settings(ctx: &Context) -> anyhow::Result<Vec<String>> {
     let of_tls = tls_settings(path, Some(&peers), None, 0);
     let is_operational = |name: &str| {
         of_tls.iter().any(|(it, _)| *it == name)
-            || name == "port"
+            // The watcher lifts `maxmemory` while clients are blocked.
+            || matches!(name, "port" | "maxmemory")
             || Allowed::named(name).is_some_and(|it| given.contains_key(it.name))
             || OPERATIONAL.iter().any(|part| name.contains(part))
     };

@@ -77,6 +77,12 @@ pub const BACKUP_ID_TRIES: usize = 16;
 /// Longest error text of the backup service, in characters. It may end with lines of a server's log.
 pub const BACKUP_TEXT_MAX: usize = 1000;
 
+/// Silence after which the backup service counts as hanging. `complete-import` waits longer, so it outlasts the restart.
+pub(crate) const BACKUP_SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// For how long the state of a live import shows that the service works. It renews the state twice as often.
+pub(crate) const IMPORT_STATE_LASTS: Duration = Duration::from_secs(10);
+
 /// Niceness of the backup service: a tenth of the processor time that a busy server gets.
 pub const BACKUP_NICENESS: i32 = 10;
 

@@ -15,7 +15,6 @@ use crate::{
     actions::answer::Answer,
     daemons::transfer::{live::completion, preserve},
     data::{
-        backup_files::File as _,
         import_files::{ImportState, describe},
         memory::memory_of,
         shut_out,
@@ -252,7 +251,7 @@ fn tell_forced(text: &mut String, record: &Move, offset: u64, current_at: Option
 }
 
 async fn not_ready(primary: &Primary<'_>, record: &Move) -> String {
-    let state = ImportState::read(primary.workload).await;
+    let state = ImportState::current(primary.workload).await;
     let earlier = earlier_copy(record).map(|it| format!(". {it}"));
     format!(
         "the import is not in sync: {}{}",

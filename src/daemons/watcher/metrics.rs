@@ -102,7 +102,7 @@ async fn collect(workload: &Workload, address: &str, credentials: &Credentials, 
             timeout(METRICS_WAIT, Facts::read(workload)),
             timeout(METRICS_WAIT, workload.free_space_bytes()),
             timeout(METRICS_WAIT, State::read(workload)),
-            timeout(METRICS_WAIT, ImportState::read(workload)),
+            timeout(METRICS_WAIT, ImportState::current(workload)),
             timeout(METRICS_WAIT, of_gateway(workload, credentials)),
         );
         let gateway = gateway.ok().flatten();

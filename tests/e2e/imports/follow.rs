@@ -5,7 +5,7 @@ use serde_json::json;
 use testkit::{
     declared::{declare, everywhere},
     foreign::{Foreign, content, expect_same, info, run, secret},
-    hooks::{kill, says, signal},
+    hooks::{hook, kill, says, signal},
     model::{A_UNIT, Model, SERVER_PORT},
     prometheus::scrape,
     stores::{act, service_process},
@@ -95,6 +95,33 @@ fn true_times_survive_a_crash_of_the_primary() {
     writers
         .verify(&model, settled.primary.address)
         .expect_nothing_lost();
+    hook(&model, &lost.name);
+    let message = model.unit(&lost.name).message;
+    assert!(!message.contains("import-mode"), "{message}");
+}
+
+#[test]
+fn a_service_that_hangs_is_reported_and_restarted() {
+    let model = Model::deployed(1);
+    let source = Foreign::start(&model, &server_program(), 6390, "");
+    let old = &mut source.wire(&model);
+    done(&model, &source.import("follow=true"));
+    in_sync(&model, old);
+    let service = service_process(&model, "valkey/0").unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{service}/status")).unwrap();
+    let parent = status.lines().find_map(|it| it.strip_prefix("PPid:"));
+    let parent = parent.unwrap().trim().parse().unwrap();
+    signal(parent, Signal::STOP);
+    signal(service, Signal::STOP);
+    run(old, "SET late 1");
+    model.wait_until("verify names the service", A_UNIT, || {
+        let said = model.run("valkey/0", "verify", &[]).all();
+        said.contains("does not report").then_some(()).ok_or(said)
+    });
+    signal(parent, Signal::CONT);
+    in_sync(&model, old);
+    done(&model, "complete-import");
+    expect_same(&model, old);
 }
 
 fn move_through_interruptions(model: &Model) {

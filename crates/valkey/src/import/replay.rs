@@ -114,7 +114,7 @@ impl Replay {
             Refusal::Unknown => None,
         };
         ImportError::Unfit(format!(
-            "the source ran {}, which this Valkey cannot repeat: stop using that there, or import a snapshot or a plain import",
+            "the source ran {}, which this Valkey cannot repeat: stop using that there, or use a snapshot or a plain import",
             self.describe(command, option)
         ))
     }

@@ -209,7 +209,7 @@ impl Source {
                 let advice = if self.tls {
                     "check that this is its port with TLS"
                 } else {
-                    "if this port has TLS, add tls=true"
+                    "if this port has TLS, add tls=true to import-data"
                 };
                 format!("{text}; {advice}")
             }

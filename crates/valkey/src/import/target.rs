@@ -50,7 +50,7 @@ fn refused(commands: &Pipeline, at: usize, error: ValkeyError) -> ImportError {
         remedy: if name == "RESTORE" {
             "the value is damaged; delete it on the source, or use another file"
         } else {
-            "stop using that on the source, or import a snapshot or a plain import"
+            "stop using that on the source, or use a snapshot or a plain import"
         },
         command: name + &key.unwrap_or_default(),
         reply,

@@ -11,6 +11,40 @@ use workload::machine;
 
 use super::Report;
 
+/// The age of the oldest write that may be missing.
+struct Lag {
+    /// An offset that the source has had. It stays until it is applied.
+    awaited: Option<u64>,
+    /// The writes up to that offset may be missing since then.
+    since: Instant,
+}
+
+impl Lag {
+    fn new() -> Self {
+        Self {
+            awaited: None,
+            since: Instant::now(),
+        }
+    }
+
+    /// Takes the source's present offset as the next to await, if the last one is `applied`. Returns whether it has.
+    fn observe(&mut self, applied: u64, of_source: u64) -> bool {
+        match self.awaited {
+            Some(offset) if offset > applied => return false,
+            Some(_) => self.since = Instant::now(),
+            // The writes that the source has kept during the copy are as old as the attempt.
+            None => {}
+        }
+        self.awaited = Some(of_source);
+        true
+    }
+
+    fn behind(&self, applied: u64) -> Duration {
+        let missing = self.awaited.filter(|offset| *offset > applied);
+        missing.map_or(Duration::ZERO, |_| self.since.elapsed())
+    }
+}
+
 /// Measures progress and lag. Ends when the source's Sentinels name another primary.
 pub(super) async fn measure(
     record: &Move,
@@ -20,8 +54,7 @@ pub(super) async fn measure(
 ) -> anyhow::Result<Infallible> {
     let mut client = None;
     let source_keys = source.client.content().await.ok().map(|it| it.total());
-    // An offset that the source had, and when. It stays until it is applied.
-    let mut awaited: Option<(u64, Instant)> = None;
+    let mut lag = Lag::new();
     loop {
         if let Ok(named) = record.source.find(secret).await {
             ensure!(
@@ -47,17 +80,14 @@ pub(super) async fn measure(
                 }
             }),
             (Progress::Applied(applied), Ok(standing)) => {
-                awaited = awaited.filter(|it| it.0 > applied);
-                let lag = awaited.map_or(Duration::ZERO, |it| it.1.elapsed());
-                if awaited.is_none() {
-                    awaited = Some((standing.offset, Instant::now()));
+                if lag.observe(applied, standing.offset) {
                     source.was_at(standing.clone(), asked_at.as_millisecond());
                 }
                 let lag_bytes = Some(standing.offset.saturating_sub(applied));
                 report.change(|it| {
                     *it = ImportState {
                         lag_bytes,
-                        lag_s: Some(lag.as_secs()),
+                        lag_s: Some(lag.behind(applied).as_secs()),
                         ..state
                     }
                 });
@@ -68,5 +98,25 @@ pub(super) async fn measure(
             (Progress::Connecting, _) => report.change(|_| {}),
         }
         sleep(IMPORT_LOOK_PERIOD).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_writes_from_during_the_copy_count_as_lag() {
+        let (mut lag, mut idle) = (Lag::new(), Lag::new());
+        sleep(Duration::from_secs(60)).await;
+        idle.observe(100, 100);
+        assert_eq!(idle.behind(100), Duration::ZERO);
+        for (applied, of_source, expected_s) in
+            [(100, 900, 60), (500, 910, 61), (900, 920, 0), (910, 930, 1)]
+        {
+            lag.observe(applied, of_source);
+            assert_eq!(lag.behind(applied).as_secs(), expected_s, "{applied}");
+            sleep(Duration::from_secs(1)).await;
+        }
     }
 }

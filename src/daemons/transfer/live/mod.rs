@@ -23,7 +23,7 @@ use crate::{
     unit::{
         backoff::Backoff,
         connections::server_client,
-        limits::{BACKUP_POLL, IMPORT_RETRY_MAX},
+        limits::{BACKUP_POLL, IMPORT_RETRY_MAX, IMPORT_STATE_LASTS},
         watch_file::WatchFile,
     },
 };
@@ -31,7 +31,7 @@ use valkey::{
     Credentials, Network, Role,
     import::{DataClient, InPlace, Phase, Progress},
 };
-use workload::Workload;
+use workload::{Workload, machine};
 
 use self::{completion::finish, link::Link};
 
@@ -77,7 +77,14 @@ pub(crate) async fn run(workload: &Workload, path: &Path, waker: &Waker) {
 async fn publish(workload: &Workload, waker: &Waker, report: &Report) {
     let mut saved = ImportState::read(workload).await;
     loop {
-        let state = report.state.borrow().clone();
+        let (now, step) = (
+            machine::running_time().as_secs(),
+            IMPORT_STATE_LASTS.as_secs() / 2,
+        );
+        let state = report.state.borrow().clone().map(|it| ImportState {
+            at: Some(now - now % step),
+            ..it
+        });
         let written = match &state {
             _ if state == saved => Ok(()),
             Some(state) => state.write(workload).await,
