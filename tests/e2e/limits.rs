@@ -52,8 +52,8 @@ impl Group {
     }
 
     /// Takes a process out of the group.
-    fn release(&self, process: impl ToString) {
-        fs::write(self.before.join("cgroup.procs"), process.to_string()).unwrap();
+    fn release(&self, process: impl Into<i64>) {
+        fs::write(self.before.join("cgroup.procs"), process.into().to_string()).unwrap();
     }
 
     fn set(&self, mib: u64) {
